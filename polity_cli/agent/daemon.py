@@ -29,6 +29,7 @@ from polity_cli.agent.startup_checks import check_address, check_ledger
 from polity_cli.client.client import Client
 from polity_cli.client.connect import check_reload, connect_to_serf, open_client
 from polity_cli.client.first_list import awaits_trim
+from polity_cli.client.former_ledgers import former_ledger_topics
 from polity_cli.client.local import entered_record, node_name
 from polity_cli.config.direct import DirectSettings
 from polity_cli.config.paths import file_of
@@ -70,6 +71,7 @@ from polity_cli.transport.exchange.keyring import KeyWatch
 from polity_cli.transport.exchange.server import Exchange
 from polity_cli.transport.own_tag import OwnTag
 from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
+from polity_cli.transport.served_serf import ServedSerf, check_same_serf
 from polity_cli.transport.subscription import subscribe
 from polity_cli.voter.departures import Departures, query_name
 from polity_cli.voter.events import Voter
@@ -156,6 +158,7 @@ class Agent:
 
         # Step 1.
         self._lock = AgentLock(self._leaving, launch.log)
+        self._served_serf = ServedSerf()
         self._client = Client(settings, is_service=True)
         self._maintainer = MembershipMaintainer(settings, self._client, self._leaving, self._set_is_voter)
         self._voter_list_follower = RecordFollower(self._client, self._stopping, self._note_new_members)
@@ -205,6 +208,7 @@ class Agent:
         if isinstance(serf_error, SerfTimeout | SerfUnreachable):
             self._launch.on_started()
         self._vote()
+        self._served_serf.withdraw()
         self._lock.release()
         self._features.stop()
         self._client.close()
@@ -396,6 +400,9 @@ class Agent:
             return
         own = self._own
         assert own is not None
+        self._served_serf.publish(client, self._settings, node)
+        if self._tasks is None:  # another cluster's agent may have started at the same moment
+            check_same_serf(client, self._settings, node)
         # A call to Serf can fail between any two of these steps. The next connection does the remaining ones.
         tasks = self._tasks or self._start_tag_keeper(client, node)
         self._tag = OwnTag(self._settings.namespace, node)
@@ -530,7 +537,11 @@ class Agent:
             listen_on=(direct.host, direct.port),
             lender=self._features.run_files(node),
             topics=ChainMap(
-                self._features.topics(), tasks.rescue_follower.topics, tasks.log_copier.topics, departures
+                self._features.topics(),
+                tasks.rescue_follower.topics,
+                tasks.log_copier.topics,
+                departures,
+                former_ledger_topics(self._settings, node),
             ),
         )
         key_watch = KeyWatch(self._connect, self._exchange.replace_token, lambda: self._is_voter)
@@ -550,6 +561,7 @@ class Agent:
             if change.error is not None:
                 logger.warning("%s", change.error)
         elif not self._stopping.is_set():
+            self._served_serf.withdraw()
             self._serf_failures += 1
             extra = occurrence(self._serf_failures)
             logger.warning("%s; trying again in %.1f s", change.error, change.retry_s, extra=extra)

@@ -40,6 +40,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport import outcomes
 from polity_cli.transport.serf_fallback import is_lost
+from polity_cli.transport.served_serf import check_same_serf
 from polity_cli.voter.schema import UnreadableLedger
 
 _SAVE_EVERY_S = 10.0
@@ -196,6 +197,9 @@ class Client:
         connections = self._borrow(limit_s, holding)
         is_healthy = False
         try:
+            # Pooled connections are checked too, because the agent may have started after them.
+            if holding is None and not self._is_disk_hung:
+                check_same_serf(connections.serf, connections.settings, connections.node)
             session = self._make_session(connections, stop or Stop(), watch, holding)
             try:
                 yield session

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 
+from polity_cli.client.former_ledgers import restore_name_advice
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import STILL_HEARD, is_quorum_heard
 from polity_cli.consensus.voter_list import VoterList
@@ -19,7 +20,9 @@ def replaceable_in(members: Collection[Node], remembered: Collection[str]) -> se
 
 
 def rescue_advice(session: Session, voter_list: VoterList) -> str:
-    """Return what to do if most of these voters are permanently lost. This sends no messages."""
+    """Return what to do if most of these voters are permanently lost. This asks no other node."""
+    if advice := restore_name_advice(session, [entry.node for entry in voter_list.voters]):
+        return advice
     state_dir = session.connections.settings.state_dir
     remembered = ReplaceableVoters(state_dir, session.namespace, session.node).read()
     replaceable = replaceable_in(session.last_members, remembered)

@@ -3,9 +3,10 @@
 import os
 from contextlib import suppress
 
+from polity_cli.client.former_ledgers import renamed_host_error
 from polity_cli.client.lost_majority import lost_majority_advice
 from polity_cli.client.session import Session
-from polity_cli.errors import FoundingRefused, NoQuorum, OutcomeUnknown, PolityError, SerfError
+from polity_cli.errors import FoundingRefused, NoQuorum, NotFounded, OutcomeUnknown, PolityError, SerfError
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.endpoint import peers_of
 
@@ -25,6 +26,8 @@ _BLOCKED_HOOK = (
 
 def explain_missing_votes(session: Session, error: PolityError) -> None:
     """Add the cause and the fix to the hint, unless another session has. This can take over a second."""
+    if isinstance(error, NotFounded) and not error.is_explained and (refusal := renamed_host_error(session)):
+        _add_cause(error, f"polity is {refusal}; " + refusal.hint, keeps_hint=False)
     if error.is_explained or not isinstance(error, NoQuorum | OutcomeUnknown | FoundingRefused):
         return
     # An unknown outcome keeps its warning, because the operation can take effect once the votes arrive.

@@ -48,6 +48,7 @@ from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.system.disks import HUNG_S, hung_disk
 from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.transport.served_serf import OtherSerfCluster, check_same_serf
 from polity_cli.voter.identity import Identity
 from polity_cli.voter.ledger import ledger_path
 
@@ -82,6 +83,8 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             findings += check_keys(serf)
     except SerfError as error:
         findings += _check_absent_serf(settings, error)
+    except OtherSerfCluster as error:
+        return [*findings, Finding("agent", FAIL, str(error), error.hint)]
     findings += check_agent_process(settings, is_disk_hung=is_hung)
     return [*findings, *check_units(), *check_jobs(), check_hook(settings, handlers)]
 
@@ -126,6 +129,7 @@ def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None)
     yield Finding(
         "serf", OK, f"the Serf agent of {node} answers at {settings.rpc_addr}; nodes alive: {alive}"
     )
+    check_same_serf(serf, settings, node)
     me = next((member for member in members if member.name == node), None)
     tags = me.tags if me else {}
     config = read_serf_config(settings.rpc_addr)

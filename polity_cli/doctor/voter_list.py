@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from polity_cli.client.former_ledgers import renamed_host_error
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.client.sightings import is_quorum_heard
@@ -123,8 +124,10 @@ def _explain_unreadable_list(session: Session, error: PolityError) -> Finding:
 def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
     """Return the finding that there is no voter list yet. It is a failure if a bootstrap cannot succeed."""
     status = _status_by_node(members)
+    if renamed := renamed_host_error(session):
+        return Finding("electorate", FAIL, str(renamed), renamed.hint)
     if existing := find_existing_cluster(session, Deadline(_TIMEOUT_S)):
-        refusal = second_cluster_error(existing)
+        refusal = second_cluster_error(existing, session)
         return Finding("electorate", FAIL, str(refusal), refusal.hint)
     if blocked := blocked_bootstrap(session):
         failure = bootstrap_error(blocked, status, session.namespace)
@@ -321,7 +324,9 @@ def _check_is_listed(
     advice = f"run `polity voters add {shell_word(node)}`, or wait for `polity agent` to add it automatically"
     if node in {e.node for e in voter_list.voters}:
         remedy = f"run `polity voters add {shell_word(node)}`"
-        if not has_quorum:
+        if not has_quorum and former:
+            remedy = f"check whether this node was renamed, because it has the ledger of {former[0]}"
+        elif not has_quorum:
             remedy = "and too few voters are left for a quorum, see `polity voters rescue --help`"
         advice = (
             "this node became a voter with a different ledger. If that ledger was moved, move it back "

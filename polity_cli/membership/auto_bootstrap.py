@@ -1,7 +1,9 @@
 """Bootstraps a cluster without `polity found`, but never beside a node that belongs to one."""
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
+from polity_cli.client.former_ledgers import renamed_host_error, restore_name_advice
 from polity_cli.client.session import Session
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.voter_list import VoterList
@@ -31,7 +33,14 @@ def bootstrap_or_join(
 
     `give_way` is called once the voters' tags have arrived, and so show whether another node should
     bootstrap. It may wait for that node, or raise an error.
+
+    A renamed host only joins, because the cluster that it belonged to may still exist under the old names.
     """
+    if refusal := renamed_host_error(session):
+        with suppress(SecondClusterRefused):
+            if known := known_record(session) or _join_existing(session, deadline):
+                return known, False
+        raise refusal
 
     def existing() -> VoterList | None:
         give_way()
@@ -59,13 +68,15 @@ def are_expected_agents_up(members: Collection[Node]) -> bool:
     return 0 < expected_voters(members) <= sum(node.is_live_voter for node in members)
 
 
-def second_cluster_error(existing: ExistingCluster) -> SecondClusterRefused:
+def second_cluster_error(existing: ExistingCluster, session: Session | None = None) -> SecondClusterRefused:
     """Return the error for a bootstrap that would create a second cluster."""
+    voters = [entry.node for entry in existing.record.voters] if existing.record else None
+    remedy = (session and restore_name_advice(session, voters)) or "see `polity voters rescue --help`"
     error = SecondClusterRefused(
         f"a new cluster would be the second, because one is already known on {', '.join(existing.nodes)}",
         hint=f"the old voters may be partitioned; run `polity voters` on {existing.nodes[0]}. If they are "
-        "permanently gone, see `polity voters rescue --help`. To start again instead, run `polity dissolve` "
-        "there, and then `polity found` here",
+        f"permanently gone, {remedy}. To start again instead, run `polity dissolve` there, and then "
+        "`polity found` here",
     )
     error.nodes = existing.nodes
     return error
@@ -78,6 +89,6 @@ def _join_existing(session: Session, deadline: Deadline) -> VoterList | None:
         return None
     # Permanent voters do not follow a rescue, so they stay free for whatever their operator decides.
     if existing.record is None or not all(node.auto for node in future_voters(session.members())):
-        raise second_cluster_error(existing)
+        raise second_cluster_error(existing, session)
     join_cluster(session, existing.record)
     return existing.record

@@ -19,6 +19,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
+from polity_cli.client.former_ledgers import renamed_host_error
 from polity_cli.client.large_groups import all_await_cluster, is_large_group
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
@@ -255,8 +256,10 @@ def _log_next_step(session: Session, members: Sequence[Node]) -> None:
         logger.warning("this node belongs to no cluster yet: %s; %s", error, error.hint)
         return
     needed = max(expected_voters(members), MIN_VOTERS)
-    if existing := find_existing_cluster(session, Deadline(DEFAULT_TIMEOUT_S)):
-        refusal = second_cluster_error(existing)
+    if renamed := renamed_host_error(session):
+        logger.warning("%s; %s", renamed, renamed.hint)
+    elif existing := find_existing_cluster(session, Deadline(DEFAULT_TIMEOUT_S)):
+        refusal = second_cluster_error(existing, session)
         logger.warning("%s; %s", refusal, refusal.hint)
     elif len(voters) < needed:
         logger.warning(

@@ -11,7 +11,6 @@ version 0.4.0 and older, which do not take the lock.
 import errno
 import hashlib
 import os
-import re
 import shlex
 import socket
 from contextlib import suppress
@@ -31,6 +30,7 @@ from polity_cli.system.stop import Stop
 from polity_cli.transport.access import MESSAGES, AgentAddress, token_of
 from polity_cli.transport.agent_socket import REPLY_S, RunningAgent, ask_owner, peer_of, serve_replies
 from polity_cli.transport.questions import decode, encode
+from polity_cli.transport.served_serf import check_same_serf, own_member
 
 _WAIT_S = 15.0
 """How long to wait for the lock.
@@ -59,7 +59,7 @@ class AgentLock:
 
         Raises Unfit if another agent is running, and SerfError if Serf fails or `stop` is set while waiting.
         """
-        name = lock_name(settings.namespace, _own_member(serf, node))
+        name = lock_name(settings.namespace, own_member(serf, node))
         if name == self._acquired_name:
             return
         self.release()
@@ -85,6 +85,7 @@ class AgentLock:
         self, name: str, serf: SerfClient, settings: Settings, node: str, deadline: Deadline
     ) -> bool:
         """Return whether this agent may start, or False if it is too early to tell. Raises Unfit."""
+        check_same_serf(serf, settings, node)
         is_free = self._bind(name, settings.state_dir)
         owner = None if is_free else _ask_owner(name)
         other = _serving_agent(serf, settings, node)
@@ -147,19 +148,13 @@ def why_not_serving(serf: SerfClient, namespace: str, node: str) -> Unfit | None
 
 def lock_holder(serf: SerfClient, namespace: str, node: str) -> RunningAgent | None:
     """Return the process that holds the node's lock, if there is one. Raises SerfError."""
-    return _ask_owner(lock_name(namespace, _own_member(serf, node)))
+    return _ask_owner(lock_name(namespace, own_member(serf, node)))
 
 
 def lock_name(namespace: str, member: Member) -> str:
     """Return the socket's name. The address tells apart nodes of the same name in different Serf clusters."""
     key = repr((namespace, member.name, member.addr, member.port))
     return f"\0polity-node {hashlib.sha256(key.encode()).hexdigest()}"
-
-
-def _own_member(serf: SerfClient, node: str) -> Member:
-    for member in serf.members_filtered(name=re.escape(node)):
-        return member
-    raise SerfUnreachable(f"the Serf agent does not list its own node {node}")
 
 
 def _ask_owner(name: str) -> RunningAgent | None:
@@ -176,7 +171,7 @@ def _serving_agent(serf: SerfClient, settings: Settings, node: str) -> RunningAg
         connection, _ = AgentAddress(path).connect()
         with connection:
             return peer_of(connection)._replace(state_dir=settings.state_dir)
-    token = token_of([_own_member(serf, node)], settings.namespace, node)
+    token = token_of([own_member(serf, node)], settings.namespace, node)
     with suppress(OSError):
         connection, handshake = AgentAddress(path, serf.addr, lambda: token).connect_shared(MESSAGES)
         with connection:

@@ -6,9 +6,9 @@ must therefore go by file names.
 """
 
 import os
+import re
 import sqlite3
 from contextlib import closing
-from urllib.parse import unquote
 
 from polity_cli.config.paths import escaped
 from polity_cli.errors import Unfit
@@ -32,10 +32,16 @@ def ledgers_in(state_dir: str, namespace: str) -> dict[str, str]:
         raise ledger_error(error, state_dir) from error
     prefix = f"{escaped(namespace)}@"
     return {
-        unquote(name.removeprefix(prefix).removesuffix(_SUFFIX)): os.path.join(state_dir, name)
+        _unescaped(name.removeprefix(prefix).removesuffix(_SUFFIX)): os.path.join(state_dir, name)
         for name in names
         if name.startswith(prefix) and name.endswith(_SUFFIX)
     }
+
+
+def _unescaped(name: str) -> str:
+    """Reverse `escaped`. Importing urllib for this would slow down every election."""
+    raw = re.sub(rb"%([0-9a-f]{2})", lambda match: bytes([int(match[1], 16)]), os.fsencode(name))
+    return raw.decode(errors="replace")
 
 
 def check_not_remote(state_dir: str, namespace: str, node: str) -> None:

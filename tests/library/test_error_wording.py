@@ -59,6 +59,7 @@ ONLY_COMMANDS = {
     "system/uwsgi.py:check_background_work": "an option of uWSGI",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "voter/identity.py:hint": "the options of `polity join`",
+    "voter/ledger_files.py:check_not_remote": "only a rescue opens another node's ledger",
     "wire/accounts.py:": "the options of usermod and groupmod",
     "wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",

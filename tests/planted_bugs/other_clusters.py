@@ -121,3 +121,8 @@ def a_new_node_joins_the_cluster_that_answers_first(patch):
 @bug(OtherClusters("Y9", simulation.stale_nodes))
 def a_new_node_does_not_wait_for_a_slow_cluster(patch):
     patch.setattr(cluster_choice, "tagged_for_other_clusters", lambda *_: set())
+
+
+@bug(OtherClusters("Y10", simulation.renamed_hosts))
+def a_bootstrap_ignores_the_ledger_of_the_previous_host_name(patch):
+    patch.setattr(auto_bootstrap, "renamed_host_error", lambda session: None)

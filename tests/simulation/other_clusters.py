@@ -11,6 +11,7 @@ Messages are repeated and delayed. They are also lost, until the round in which 
     Y7  a node of another cluster that is permanent or silent, or has a quorum, work or a pin, is an error
     Y8  a command on a stale node fails, with the hint to dissolve that node
     Y9  a new node joins the working cluster, and never a stale node's
+    Y10 renamed hosts bootstrap no second cluster, but they join their old one if it still has a voter
 """
 
 import random
@@ -38,7 +39,8 @@ from polity_cli.run.run_locks import lock_run
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.spares import cluster_label
-from polity_cli.voter import handler, non_voter
+from polity_cli.voter import handler, identity, machine_marks, non_voter
+from polity_cli.voter.identity import Identity
 from polity_cli.wire import codec
 from polity_cli.wire.affiliation import AFFILIATION
 from tests.checkers.operation import Violation
@@ -85,6 +87,16 @@ class _Fleet(SessionCluster):
             self._reporters[node] = AffiliationReporter(
                 self.client(node), node, ReportStore(), lambda node=node: node not in self.permanent
             )
+
+    def rename_hosts(self, new_names):
+        """Give each node a machine of its own, and then restart these machines under their new names."""
+        old_names = {new: old for old, new in new_names.items()}
+        for module in (identity, machine_marks):
+            self._patch.setattr(module, "host_name", lambda: current().node)
+            self._patch.setattr(module, "machine_id", lambda: old_names.get(current().node, current().node))
+        self.run_on(new_names, lambda session: Identity(self.folder, "polity", session.node).follow())
+        self.terminate(*new_names)
+        self.start(*old_names)
 
     def members(self):
         return tuple(map(self._with_tags, super().members()))
@@ -204,6 +216,22 @@ def replacements(fleet, seed):
     _require(fleet.cluster_ids(NEW) == expected, f"Y3: {case}: the new nodes are in {fleet.cluster_ids(NEW)}")
 
 
+def renamed_hosts(fleet, seed):
+    """Three voters come back under new host names. The other two are either gone, or keep their names."""
+    has_survivors = seed % 2
+    fleet.expect = fleet.chance.choice([0, 3])
+    fleet.enter(fleet.record_of(OLD, OLD_ID, MAJORITY), *OLD)
+    fleet.start(*(OLD if has_survivors else OLD[:3]))
+    fleet.rename_hosts(dict(zip(OLD, NEW, strict=False)))
+    fleet.disturb(loss=0)
+    fleet.run_on(NEW, partial(_run_agent, fleet))
+    errors = fleet.run_on(NEW, _elect)
+    expected = {OLD_ID} if has_survivors else set()
+    _require(fleet.cluster_ids(NEW) == expected, f"Y10: the renamed hosts are in {fleet.cluster_ids(NEW)}")
+    for old, error in zip(OLD, errors, strict=False):
+        _require(has_survivors or f"polity@{old}.ledger" in str(error), f"Y10: {error!r}")
+
+
 def dead_node(fleet, seed):
     fleet.start(*OLD)
     fleet.kill("n5")
@@ -284,7 +312,7 @@ def _drop_refusals_except_of_n1(node, data):
     return [] if is_lost else [(node, data)]
 
 
-SCENARIOS = expected_agents, replacements, dead_node, stale_nodes, active_nodes
+SCENARIOS = expected_agents, replacements, renamed_hosts, dead_node, stale_nodes, active_nodes
 
 
 def simulate(scenario, seed):

@@ -40,6 +40,7 @@ from polity_cli.operations.gate import Caller, admitted
 from polity_cli.operations.starting_agents import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
+from polity_cli.transport.served_serf import check_same_serf
 from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
@@ -133,9 +134,10 @@ class Invocation:
         self._begin_serf_wait()
         with connect_to_serf(self.settings, self.options.timeout) as serf:
             node = node_name(serf)
-        self.interruption.defer_signals()
-        if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
-            raise hung_disk(self.settings.state_dir)
+            self.interruption.defer_signals()
+            if Client.dialer.is_disk_hung(self.settings, self.options.timeout):
+                raise hung_disk(self.settings.state_dir)
+            check_same_serf(serf, self.settings, node)
         ledger = open_ledger(self.settings.state_dir, self.settings.namespace, node)
         return node, self._resources.enter_context(closing(ledger))
 

@@ -21,6 +21,7 @@ from polity_cli.consensus.tenure import MAX_TERM, Tenure, check_role
 from polity_cli.errors import SerfUnreachable
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
+from polity_cli.transport.served_serf import check_same_serf
 from polity_cli.watch.outbox import RoleChange
 from polity_cli.watch.sinks import LineSink, SinkClosed
 from polity_cli.watch.watcher import run_watcher
@@ -126,6 +127,7 @@ def watch(
     try:
         with connect_to_serf(settings) as serf:
             node = node_name(serf)
+            check_same_serf(serf, settings, node)
     except SerfUnreachable as error:
         offer_demo(error, settings)
         raise
