@@ -29,6 +29,7 @@ from tests.membership.five_voters import ROLES, Five, rows
 from tests.membership.five_voters import five as five
 from tests.simulator.voter_lists import POLITY
 from tests.support.clusters import ClusterFactory
+from tests.support.releases import LATEST, exported, install
 from tests.support.shapes import mismatches
 
 SURE = "--i-know-that-decisions-may-be-lost"
@@ -68,11 +69,35 @@ def test_the_last_of_three_voters_is_rescued_and_decides_alone(cluster: ClusterF
     wait_until_all_know(nodes, "leader", 1)
     n2.kill()
     n3.kill()
-    assert ok(ask(n1, "voters", "rescue", SURE)).data["outcome"] == "rescued"
+    pending = ok(ask(n1, "voters", "rescue", SURE)).data["pending"]
+    assert [(step["kind"], step["role"]) for step in pending] == [("lost_holder", "leader")]
     lost = ask(n1, "elect", "leader")
     assert (lost.code, lost.data["holder"], lost.data["term"]) == (NO, "n2", 1 + TERM_JUMP), lost
     ok(ask(n1, "recall", "leader", "--holder", "n2"))
     assert ok(ask(n1, "elect", "leader")).data["votes"]["population"] == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "kind", ["agent", *(pytest.param(kind, marks=pytest.mark.release) for kind in ("hook", "released"))]
+)
+def test_a_rescue_is_refused_while_permanent_voters_have_a_quorum(
+    cluster: ClusterFactory, kind, tmp_path
+) -> None:
+    nodes = bootstrapped(cluster(3, voters="hook" if kind == "hook" else "agent"), "--min-votes", "2")
+    n1, n2, n3 = nodes.nodes
+    if kind == "released":
+        install(n2, exported(LATEST, tmp_path))
+    n3.kill()
+    for ledger in ((), ("--state-dir", str(n3.state_dir))):
+        refused = ask(n1, "voters", "rescue", SURE, *ledger)
+        assert refused.code == UNFIT, refused
+        assert "still has a quorum" in refused.data["error"]
+    assert ok(ask(n1, "elect", "leader")).data["term"] == 1
+
+    n2.kill()
+    n1.restart()
+    ok(ask(n1, "voters", "rescue", SURE))
 
 
 @pytest.mark.release

@@ -217,3 +217,23 @@ def a_rescue_takes_an_unknown_lease_for_none(patch):
 @bug(Rescues("Q11", rescues.unknown_long_lease))
 def a_waiter_relies_on_the_lease_that_a_rescue_has_assumed(patch):
     patch.setattr(rescue_wait.RescueWatch, "observe", lambda *_: None)
+
+
+@bug(Rescues("Q1", rescues.permanent_quorum))
+def a_rescue_ignores_a_quorum_of_permanent_voters(patch):
+    shipped = RescueCoordinator._check_is_lost
+    patch.setattr(
+        RescueCoordinator,
+        "_check_is_lost",
+        lambda self, census, old: census.permanent_voters(old) or shipped(self, census, old),
+    )
+
+
+@bug(Rescues("Q12", rescues.unnoticed_holder))
+def a_rescue_takes_a_dead_holder_for_a_survivor(patch):
+    patch.setattr(Surveyor, "is_unreachable", lambda *_: False)
+
+
+@bug(Rescues("Q12", rescues.unnoticed_holder))
+def a_rescue_waits_for_a_live_holder_without_an_agent(patch):
+    patch.setattr(Surveyor, "is_unreachable", lambda *_: True)

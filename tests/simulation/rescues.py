@@ -14,6 +14,7 @@ and repeated much later. Only the agents' reports on their quorum and their work
     Q9  a release that failed in the outage takes effect in the new cluster, but never on a later tenure
     Q10 a waiter outlasts a rescue and starts once its node has joined, but exits if two clusters stay apart
     Q11 if no voter survives, new work outlasts a default lease, and a waiter one as long as its own
+    Q12 a rescue waits until Serf shows each dead holder as failed, but not for a live one without an agent
 """
 
 import random
@@ -48,6 +49,7 @@ from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.slots.runs import read_runs
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
+from polity_cli.serf.types import Ack
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.sightings import CONTACTS
@@ -60,6 +62,7 @@ from polity_cli.wire.rescue_notes import RESCUE
 from tests.checkers.operation import Violation
 from tests.simulation.runs.process import Process, current
 from tests.simulation.take_over import ProcessPort, ProcessStop
+from tests.simulator.dialer import SimSerf
 from tests.simulator.sessions import SessionCluster
 
 VOTERS = "n1", "n2", "n3"
@@ -99,6 +102,7 @@ class _Group(SessionCluster):
         patch.setattr(Client.dialer, "send_to_agents", self._send_directly)
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(coordinator, "carry_out", partial(self._checked_commit, coordinator.carry_out))
+        patch.setattr(SimSerf, "query", self._ping)
         patch.setattr(log_store, "PAGE_ENTRIES", 3)
         self.enter(self.bootstrap(len(VOTERS), RULE))
 
@@ -160,6 +164,9 @@ class _Group(SessionCluster):
             reply = self._receive(node, message)
             if reply and self.chance.random() >= self.loss:
                 yield node, reply
+
+    def _ping(self, name, *, filter_nodes, **options):
+        return [Ack(node) for node in filter_nodes if node not in self.down]
 
     def _ask_agents(self, *arguments):
         return ((node, questions.decode(reply)) for node, reply in self._send_directly(*arguments))
@@ -453,6 +460,30 @@ def permanent_voter(group):
         raise Violation(f"Q7: {rescued} have left the cluster")
 
 
+def permanent_quorum(group):
+    """One of three permanent voters is dead. Another may be an older agent, or answer only through Serf."""
+    group.permanent = set(VOTERS)
+    group.kill("n3")
+    group.old_agents = group.chance.choice([set(), set(group.up)])
+    group.cuts = group.chance.choice([set(), {frozenset({"n1", "n2"})}])
+    group.do("n1", partial(group.rescue, timeout_s=10))
+
+
+def unnoticed_holder(group):
+    """Serf notices the death of the holder n6 late. The holder n7 is alive, but its agent does not answer."""
+    group.permanent = group.chance.choice([set(), set(VOTERS)])
+    for node in ("n6", NON_VOTER):
+        group.do(node, partial(group.win, node))
+    group.kill("n2", "n3")
+    group.cuts = {frozenset({"n1", NON_VOTER})}
+    group.down.add("n6")
+    group.at(group.now_s + 40, group.kill, "n6")
+    group.do("n1", group.rescue)
+    status = group.status.get("n6", "alive")
+    if (group.rescuers, status) != (["n1"], "failed"):
+        raise Violation(f"Q12: the rescuers are {group.rescuers}, and n6 is {status}")
+
+
 def _run_job(role, slot, session, **ending):
     session.elect(role, slot=slot, leased=True)
     if ending:
@@ -647,6 +678,8 @@ SEEDS = {
     waiter_without_ledger: 1,
     waiter_between_clusters: 2,
     permanent_voter: 2,
+    permanent_quorum: 5,
+    unnoticed_holder: 2,
     concurrent: 8,
     stalled: 10,
     overtaken_survey: 1,

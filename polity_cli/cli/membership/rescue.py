@@ -20,13 +20,18 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import LOST_LOCKS
 from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.group_rescue.coordinator import TIMEOUT_S, RescueCoordinator
+from polity_cli.membership.group_rescue.coordinator import (
+    TIMEOUT_S,
+    RescueCoordinator,
+    check_own_cluster_is_lost,
+)
 from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.membership.group_rescue.pending import PendingStep, pending_steps
 from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import is_on_network
+from polity_cli.transport.served_serf import OtherSerfCluster
 from polity_cli.voter.ledger import ledger_path
 
 _CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
@@ -73,14 +78,14 @@ def rescue(
 
     This is a last resort. The node becomes the only voter of a new cluster, with much higher terms. Any
     decisions that only the lost voters knew are lost. The old ledger and a record of the rescue are saved.
+    The command refuses if it finds a quorum, and waits until Serf shows the lost nodes as failed.
 
     Never do this if the lost voters may come back. They would continue as the old cluster, and a role could
     have a holder in each (split brain). Commands that reach voters of both clusters exit with status 8. If
     nodes share a disk, first power off every node that may still have it mounted.
 
     If all voters used `polity agent --vote`, run this command with --i-know-that-decisions-may-be-lost on any
-    surviving node. It refuses if there is still a quorum. Otherwise it merges the ledgers of all survivors,
-    which then join the new cluster by themselves.
+    surviving node. It merges the ledgers of all survivors, which then join the new cluster by themselves.
 
     With a permanent voter on the list, it uses only this node's ledger. Follow these steps:
 
@@ -119,8 +124,12 @@ def rescue(
                 f"{_CONFIRM_FLAG}. Unless all voters used `polity agent --vote`, first compare the "
                 "survivors with --show, and follow the steps in `polity voters rescue --help`",
             )
-        session = _session_of(invocation, name)
-        surveyor = Surveyor(NoteStore(settings, name), session)
+        store = NoteStore(settings, name)
+        session = _connect(invocation)
+        if session is not None and session.node != name:
+            check_own_cluster_is_lost(Surveyor(store, session))
+            session = None
+        surveyor = Surveyor(store, session)
         coordinator = RescueCoordinator(
             surveyor,
             also=also,
@@ -130,7 +139,7 @@ def rescue(
             on_wait=lambda reason: say(f"polity: waiting: {reason}"),
         )
         done = coordinator.run(Deadline(TIMEOUT_S))
-        if session is None and done.inheritance is not None:
+        if session is None:
             say(
                 f"polity: warning: no other survivor was asked or reserved, because the Serf agent of {name} "
                 f"could not be used at {settings.rpc_addr}. Do not run a rescue on any other node"
@@ -158,13 +167,14 @@ def _others(path: str, node: str) -> str:
     return ", ".join(sorted(voters - {node})) or "no other node"
 
 
-def _session_of(invocation: Invocation, node: str) -> Session | None:
-    """Return a session on `node`, or None if the rescue has to work without Serf."""
-    with suppress(SerfError, Unfit):  # Unfit: the ledger has been moved to another machine, for example
-        session = invocation.connect(warn_of_rollbacks=False)
-        if session.node == node:
-            return session
-    return None
+def _connect(invocation: Invocation) -> Session | None:
+    """Return a session, or None if the rescue has to work without Serf."""
+    try:
+        return invocation.connect(warn_of_rollbacks=False)
+    except OtherSerfCluster:
+        raise
+    except (SerfError, Unfit):  # Unfit: the ledger has been moved to another machine, for example
+        return None
 
 
 def _data(content: LedgerContent) -> dict[str, object]:

@@ -18,7 +18,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import ElectionAborted, PolityError, Unfit
 from polity_cli.membership.group_rescue.notes import RESERVATION_S
 from polity_cli.membership.group_rescue.survey import Surveyor
-from polity_cli.membership.rescue import Inheritance, Rescued, carry_out
+from polity_cli.membership.rescue import Inheritance, Rescued, all_registers, carry_out
 from polity_cli.operations.remote_ledgers import LedgerExtract
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -61,8 +61,6 @@ class RescueCoordinator:
 
     def run(self, deadline: Deadline) -> Rescued:
         """Rescue the cluster. With a permanent voter, use only this node's ledger. Raises PolityError."""
-        if self._surveyor.has_permanent_voter():
-            return self._rescue_alone()
         reason = ""
         while True:
             try:
@@ -80,11 +78,10 @@ class RescueCoordinator:
         census, incomplete = self._surveyor.census(self._surveyor.alive())
         self._check_not_interrupted()
         old = rules.main_cluster(census, self._node)
+        if old is not None:
+            self._check_is_lost(census, old)
         if old is None or census.permanent_voters(old):
-            if old is not None and old.polity != census.survivors[self._node].polity:
-                _check_no_quorum(census, self._node)
-            return self._rescue_alone()
-        self._check_is_lost(census, old)
+            return self._rescue_alone(census)
         if incomplete:
             raise _no_answer(incomplete)
 
@@ -99,7 +96,11 @@ class RescueCoordinator:
             with suppress(PolityError):  # the reservations expire anyway
                 self._surveyor.ask_notes(participants, {"step": "release", "attempt": attempt})
 
-    def _rescue_alone(self) -> Rescued:
+    def _rescue_alone(self, census: Census) -> Rescued:
+        with self._surveyor.store.open_ledger() as ledger:
+            registers = all_registers(ledger)
+        self._check_serf_knows_losses(census, registers)
+        self._check_not_interrupted()
         return carry_out(self._path, self._node, also=self._also, jump=self._jump, rng=self._rng)
 
     def _check_is_lost(self, census: Census, old: VoterList) -> None:
@@ -120,6 +121,16 @@ class RescueCoordinator:
                 f"Serf there too, {_AGAIN}",
             )
 
+    def _check_serf_knows_losses(self, census: Census, registers: Mapping[str, Register]) -> None:
+        """Wait for Serf to notice each dead holder. Otherwise `pending_steps` would omit its roles."""
+        holders = {ledger_rules.newest(register)[0].holder for register in registers.values()}
+        for node in sorted(census.silent.intersection(holders)):
+            if self._surveyor.is_unreachable(node):
+                raise _NotYet(
+                    f"{node} does not answer, but Serf still shows it as alive",
+                    hint=f"wait until `serf members` shows it as failed, or stop Serf there, {_AGAIN}",
+                )
+
     def _reserve(self, nodes: Collection[str], attempt: bytes) -> None:
         replies = self._surveyor.ask_notes(nodes, {"step": "reserve", "attempt": attempt, "by": self._node})
         for reply in replies.values():
@@ -136,6 +147,7 @@ class RescueCoordinator:
         registers = ledger_rules.merged(each.registers for each in extracts.values())
         leases = [lease for each in extracts.values() for lease in each.leases if not is_place(lease.role)]
         _check_work_is_known(census, registers, leases)
+        self._check_serf_knows_losses(census, registers)
         logs = self._surveyor.logs(census, ledger_rules.jobs_in(registers), Deadline(_LOGS_S))
 
         floor = rules.highest_floor(census)
@@ -213,6 +225,14 @@ class RescueCoordinator:
             raise ElectionAborted(
                 "the rescue was interrupted, and nothing was changed", may_take_effect=False
             )
+
+
+def check_own_cluster_is_lost(surveyor: Surveyor) -> None:
+    """Raise Unfit if the cluster of the surveyor's ledger has a quorum. Any node's session can tell that."""
+    census, _ = surveyor.census(surveyor.alive())
+    cluster_id = census.survivors[surveyor.node].polity
+    if cluster_id in census.clusters and census.has_quorum(cluster_id):
+        raise _quorum_error(census, cluster_id, surveyor.node)
 
 
 def _check_work_is_known(

@@ -10,10 +10,12 @@ from polity_cli.client.local import entered_record
 from polity_cli.client.lost_majority import replaceable_in
 from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
+from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.group_rescue import Census, RescueNotes, Survivor, replaced_clusters
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.membership.rescue import SurvivorLogs, all_registers
+from polity_cli.operations.ping import is_unreachable
 from polity_cli.operations.remote_ledgers import (
     LedgerExtract,
     ask_repeatedly,
@@ -55,6 +57,10 @@ class Surveyor:
 
     def alive(self) -> set[str]:
         return {member.name for member in self.members() if member.status == MemberStatus.ALIVE}
+
+    def is_unreachable(self, node: str) -> bool:
+        """Return whether a node's Serf agent ignores pings. A live node answers them even without polity."""
+        return self._session is not None and is_unreachable(self._session, node, Deadline(DEFAULT_TIMEOUT_S))
 
     def has_permanent_voter(self) -> bool:
         """Return whether Serf shows a permanent voter that is on this node's voter list."""
