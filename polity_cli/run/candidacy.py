@@ -9,14 +9,14 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.election.request import ElectionRequest, ElectionResult
 from polity_cli.election.steps import run_election
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
-from polity_cli.hints import ANOTHER_RUN, ITS_COMMAND, Hint
+from polity_cli.hints import ITS_COMMAND, Hint
 
 # `run_election` imports this lazily. Load it now, because an upgrade may replace the files while a run is
 # waiting.
 from polity_cli.membership import auto_bootstrap  # noqa: F401
 from polity_cli.operations.gate import is_crowded
-from polity_cli.operations.holder_notes import add_holder_note
 from polity_cli.operations.starting_agents import RETRY_S
+from polity_cli.run.conflicts import HolderInDoubt, lost_election_error
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
@@ -26,10 +26,6 @@ from polity_cli.run.slots.slot_user import noted
 from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.takeover import HolderWatch, LeaseVerdict, seems_alive
 from polity_cli.system.clock import Deadline
-
-
-class HolderInDoubt(LostElection):
-    """The holder may be dead, or may not use this job's slot, so even a job without --wait retries."""
 
 
 class Candidacy:
@@ -260,33 +256,6 @@ def _tenure_after_transfer(session: Session, spec: RunSpec, outcome: Outcome) ->
 def _is_superseded(outcome: Outcome) -> bool:
     """Return whether the role has changed again, which makes the operation's unknown outcome irrelevant."""
     return outcome.verdict is Verdict.UNKNOWN and outcome.tenure is not None
-
-
-def lost_election_error(
-    session: Session, spec: RunSpec, outcome: Outcome, kind: type[LostElection] = LostElection
-) -> LostElection:
-    """Return the error for a job whose role is held by another node according to `outcome`."""
-    lost = outcome._replace(verdict=Verdict.LOST)
-    error = error_of((Purpose.ELECT, spec.role), lost, session.voter_list(), session.last_members)
-    assert isinstance(error, LostElection)
-    assert outcome.tenure is not None
-    if outcome.tenure.is_paused:
-        return error
-    # A dead holder requires an operator, unless this job will take over automatically.
-    needs_help = error.is_gone and not (spec.takes_over and outcome.tenure.is_leased)
-    error = kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
-    return add_holder_note(error, session, spec.role, outcome.tenure)
-
-
-def already_running_error(session: Session, role: str) -> Busy:
-    error = Busy(
-        ANOTHER_RUN + f" of {role} is already running on {session.node}",
-        hint=Hint(
-            "only one can run at a time; use --wait to wait for the other one to finish",
-            for_library="only one can run at a time; pass wait=True to wait for the other one to finish",
-        ),
-    )
-    return add_holder_note(error, session, role)
 
 
 def leave_term(lock: RunLock, role: str, node: str, current: Tenure | None) -> None:

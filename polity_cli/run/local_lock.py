@@ -9,7 +9,7 @@ from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
 from polity_cli.hints import ANOTHER_RUN
-from polity_cli.run.candidacy import already_running_error
+from polity_cli.run.conflicts import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_lease_expired_or_replaced
 from polity_cli.run.queue import own_address

@@ -27,7 +27,7 @@ from polity_cli.errors import (
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held
 from polity_cli.run.ancestor_lock import AncestorCheck
-from polity_cli.run.candidacy import HolderInDoubt
+from polity_cli.run.conflicts import HolderInDoubt
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.quorum_backoff import QuorumBackoff
 from polity_cli.run.relapse import restart_delay_for

@@ -15,7 +15,7 @@ from polity_cli.operations.drains import check_unreserved, drained, seems_draine
 from polity_cli.operations.holder_notes import add_holder_note
 from polity_cli.operations.library_errors import library_errors
 from polity_cli.operations.seats import Seat, Seating, all_held, seat_name
-from polity_cli.run.candidacy import already_running_error
+from polity_cli.run.conflicts import already_running_error
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import UNCONFIRMED
 from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS

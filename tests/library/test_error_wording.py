@@ -16,7 +16,8 @@ from polity_cli.devcluster import wait_for
 from polity_cli.hints import WAIT_LONGER, library_text
 from polity_cli.operations.library_errors import library_errors
 from polity_cli.operations.seats import all_held
-from polity_cli.run.candidacy import _invisible_run_error, already_running_error
+from polity_cli.run.candidacy import _invisible_run_error
+from polity_cli.run.conflicts import already_running_error
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.wait_messages import WaitMessages
 from tests.support.imports import PACKAGE, imports

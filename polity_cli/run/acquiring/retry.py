@@ -15,7 +15,7 @@ from polity_cli.errors import (
 )
 from polity_cli.operations.rescue_wait import RescueUnderWay
 from polity_cli.run.acquiring.attempt import RunParts
-from polity_cli.run.candidacy import HolderInDoubt
+from polity_cli.run.conflicts import HolderInDoubt
 from polity_cli.run.stages import Permitted
 from polity_cli.system.clock import boottime_s
 

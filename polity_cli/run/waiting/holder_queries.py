@@ -8,7 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.errors import NotFounded, PolityError
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_request
-from polity_cli.run.candidacy import already_running_error, lost_election_error
+from polity_cli.run.conflicts import already_running_error, lost_election_error
 from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.use import record_use_if_held_permanently
 from polity_cli.run.wait_messages import WaitMessages
