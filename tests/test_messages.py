@@ -36,7 +36,7 @@ EXCEPTIONS = {
         "consensus/history.py:unhealthy_streak",
         "failover/election.py:was_won_by_failover",
         "maintenance/moved_services.py:_was_released_unstarted",
-        "run/candidacy.py:_was_abandoned",
+        "run/acquiring/candidacy.py:_was_abandoned",
         "run/pins.py:pin_in",
         "run/reasons.py:cannot_run",
         "run/reasons.py:ending_of",

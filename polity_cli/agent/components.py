@@ -17,9 +17,9 @@ from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.reports.affiliation import AffiliationReporter
 from polity_cli.reports.inspector import Inspector
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.abandoned_roles import keep_releasing
-from polity_cli.run.known_locks import lock_topics
+from polity_cli.run.holding.known_locks import lock_topics
 from polity_cli.run.lender import RunFileService
+from polity_cli.run.releasing.abandoned_roles import keep_releasing
 from polity_cli.serf.types import Event
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import systemd, systemd_signals

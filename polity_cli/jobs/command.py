@@ -10,7 +10,7 @@ from polity_cli.jobs import output, program
 from polity_cli.jobs.capture import Capture
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.with_service import OwnService
-from polity_cli.run.runner import UNHEALTHY, SupervisedCommand
+from polity_cli.run.holding.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.run.spec import RunSpec, slot_name
 from polity_cli.run.stages import Confirmed
 from polity_cli.run.work import Ended

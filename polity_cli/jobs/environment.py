@@ -15,7 +15,7 @@ _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
 _RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
-"""These variables are reserved, because `run/abandoned_roles.py` finds leftover processes by them."""
+"""These are reserved, because `run/releasing/abandoned_roles.py` finds leftover processes by them."""
 
 
 def check_assignment(assignment: str) -> None:

@@ -35,10 +35,10 @@ from polity_cli.library.validity import OuterBlocks, Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
 from polity_cli.operations.holder_notes import given_reason
 from polity_cli.operations.library_errors import library_errors
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import HolderOrder
+from polity_cli.run.holding.confirmer import Confirmer
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.spec import BlockSpec, RunSpec
 from polity_cli.run.stages import Confirmed

@@ -30,8 +30,8 @@ from polity_cli.maintenance.node_checks import (
 )
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, operation_deadline
 from polity_cli.maintenance.rollback import remove_mark, roll_back
-from polity_cli.run.nesting import enclosing_run
 from polity_cli.run.takeover import DeadRunDetector
+from polity_cli.run.waiting.nesting import enclosing_run
 from polity_cli.system.clock import Deadline
 
 

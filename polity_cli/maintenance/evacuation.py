@@ -29,7 +29,7 @@ from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.run.known_locks import KnownLocks
+from polity_cli.run.holding.known_locks import KnownLocks
 from polity_cli.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline
@@ -109,7 +109,8 @@ class Evacuation:
         """Check the node and move one role. After an obstacle, the caller waits and takes another step.
 
         The node is empty when two consecutive passes find it marked and running nothing. One pass is not
-        enough, because a command that exits during it may leave a nested run behind (`run/nesting.py`).
+        enough, because a command that exits during it may leave a nested run behind
+        (`run/waiting/nesting.py`).
         """
         if obstacle := self._departures.poll_departures(session):
             return obstacle

@@ -5,7 +5,7 @@ from collections.abc import Collection
 
 from polity_cli.consensus.names import known_as
 from polity_cli.maintenance.balance import Move, SeatOptions
-from polity_cli.run.spread import priority_of, services_in
+from polity_cli.run.waiting.spread import priority_of, services_in
 from polity_cli.view.objections import Concern, Objection, objections, target_objections
 from polity_cli.view.policy import Operation, ruling
 from polity_cli.view.progress import ProgressState, ServiceProgress, progress

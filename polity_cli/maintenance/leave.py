@@ -33,7 +33,7 @@ from polity_cli.operations import leave_tags
 from polity_cli.operations.active_roles import ActiveRoleReader
 from polity_cli.operations.log_copy import wait_for_log_copies
 from polity_cli.operations.voter_list import reread_voter_list
-from polity_cli.run.spread import services_in
+from polity_cli.run.waiting.spread import services_in
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.manual import manual_page
 from polity_cli.system.waits import waiting_for

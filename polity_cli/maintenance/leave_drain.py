@@ -16,9 +16,9 @@ from polity_cli.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.maintenance.wording import leave_wording
 from polity_cli.operations.active_roles import ActiveRoleReader
-from polity_cli.run.nesting import enclosing_run
-from polity_cli.run.spread import services_in
 from polity_cli.run.takeover import DeadRunDetector
+from polity_cli.run.waiting.nesting import enclosing_run
+from polity_cli.run.waiting.spread import services_in
 from polity_cli.view.reader import Depth, read_view
 from polity_cli.view.standbys import standbys
 

@@ -16,7 +16,7 @@ from polity_cli.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.maintenance.retry_loop import Obstacle, operation_deadline
 from polity_cli.maintenance.wording import EvacuationWording, drain_wording
 from polity_cli.run.reasons import NOT_STARTED, Cause, ending_of
-from polity_cli.run.spread import services_in
+from polity_cli.run.waiting.spread import services_in
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.view.queues import read_queue_view

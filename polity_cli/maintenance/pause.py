@@ -31,7 +31,7 @@ from polity_cli.operations.drains import check_unreserved
 from polity_cli.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.run import disk_pins, pins, reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.run.known_locks import KnownLocks
+from polity_cli.run.holding.known_locks import KnownLocks
 from polity_cli.run.takeover import DeadRunDetector
 from polity_cli.run.work_lock import node_with_work, strays
 from polity_cli.system.clock import Deadline

@@ -175,7 +175,7 @@ def _seat_move(layout: Layout, move: Move) -> SeatMove:
 
 
 def _wake_successors(session: Session, layout: Layout) -> None:
-    """Ask the standbys to reorder themselves for the new layout immediately (`run/spread.py`)."""
+    """Ask the standbys to reorder themselves for the new layout immediately (`run/waiting/spread.py`)."""
     with suppress(NoQuorum, SerfError):
         for role in layout.roles:
             ask_to_renew(session, role)

@@ -9,8 +9,8 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import BadConfiguration, LostElection, PolityError, SlotTaken
 from polity_cli.operations.rescue_wait import RescueWatch
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.holding.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.run.spec import RunSpec, Slot
 from polity_cli.run.work import Ended, RunWork

@@ -28,10 +28,10 @@ The next holder does not have to wait in these cases:
 - The lease belongs to this node, and this process knows that it is unused. Either this process took the lease
   and started nothing, or the previous run was killed and left no processes.
 
-Each run starts a new tenure (`candidacy.py`), so runs never share one. Runs in two containers on one node
-have no common lock, so both can find that their node holds the role. If the first run has a lease, the second
-sees it (`has_other_local_run`) and backs off. Otherwise the second run starts a new tenure, and the first
-learns at its next confirmation that it has lost the role.
+Each run starts a new tenure (`acquiring/candidacy.py`), so runs never share one. Runs in two containers on
+one node have no common lock, so both can find that their node holds the role. If the first run has a lease,
+the second sees it (`has_other_local_run`) and backs off. Otherwise the second run starts a new tenure, and
+the first learns at its next confirmation that it has lost the role.
 
 When the voter list changes, active leases are copied to the new voters (`consensus/reconfiguration.py`). If
 they cannot all be listed, the rest share one expiry time, `older_s`. The next holder waits for that too,

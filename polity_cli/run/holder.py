@@ -1,7 +1,7 @@
 """Decides when a holder must stop its work. This pure state machine is what prevents split brain.
 
 A *driver* feeds it quorum replies, health check results and the current time, and then does what `step`
-returns. The drivers are `runner.py` for a command, `units/supervisor/` for a managed service, and
+returns. The drivers are `holding/runner.py` for a command, `units/supervisor/` for a managed service, and
 `library/validity.py` for a block of Python code.
 
 - A reply that confirms this tenure extends the *deadline* to `grace_s` after the query was sent.

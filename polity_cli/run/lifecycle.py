@@ -28,7 +28,6 @@ from polity_cli.client.client import Client
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
 from polity_cli.operations.rescue_wait import RescueWatch, recognising_rescues
-from polity_cli.run import abandoned_roles
 from polity_cli.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.run.acquiring.earlier_work import wait_for_earlier_work
 from polity_cli.run.acquiring.first_lease import confirm
@@ -37,11 +36,12 @@ from polity_cli.run.acquiring.retry import may_retry, prepare_retry, unlock
 from polity_cli.run.acquiring.winning import resume, win
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.reload import LastGoodSettings
+from polity_cli.run.releasing import abandoned_roles
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.stages import Confirmed, Permitted
+from polity_cli.run.waiting.reload import LastGoodSettings
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -74,7 +74,7 @@ class Run:
     `polity run` calls `execute`. The library and the supervisor perform step 5 themselves: they call
     `acquire`, then `release` or `abandon`, and finally `close`.
 
-    `load_settings` refreshes the client's settings before each attempt (`reload.py`). A `reporter`
+    `load_settings` refreshes the client's settings before each attempt (`waiting/reload.py`). A `reporter`
     passed by the caller is not closed with the run. The runs of one slot share `rescues`. `is_nested` returns
     whether the run is inside another block of this process that is still valid.
     """

@@ -17,7 +17,7 @@ from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
 from polity_cli.consensus.tenure import LEASED, VACANT
 from polity_cli.consensus.uses import next_slot
 from polity_cli.consensus.voter_list import Enrolled
-from polity_cli.run.known_locks import LOCK_TOPIC
+from polity_cli.run.holding.known_locks import LOCK_TOPIC
 from polity_cli.run.use import is_known_lock
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop

@@ -16,8 +16,8 @@ import pytest
 from polity_cli import Busy, ElectionAborted, LostElection, RoleLost, SlotTaken
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holding.confirmer import Confirmer
 from tests.cluster.holds import connect, waiting
 from tests.cluster.holds import nodes as nodes
 from tests.cluster.holds import polities as polities
@@ -241,7 +241,7 @@ def test_bad_arguments_are_refused_at_once(polities, options):
 def test_a_fork_while_another_thread_locks_or_unlocks_does_not_block_the_role(nodes, polities, role, moment):
     body = f"""
 import threading
-from polity_cli.run import local_lock
+from polity_cli.run.acquiring import local_lock
 real, reached, parent = {moment}, threading.Event(), os.getpid()
 def linger():
     if os.getpid() == parent:

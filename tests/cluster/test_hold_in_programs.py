@@ -18,9 +18,9 @@ import pytest
 
 from polity_cli import Busy, ElectionAborted, LostElection, RoleLost
 from polity_cli.devcluster import wait_for
-from polity_cli.run import local_lock
+from polity_cli.run.acquiring import local_lock
 from polity_cli.run.run_locks import file_of_role
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.waiter import Waiter
 from tests.cluster.holds import connect, waiting
 from tests.cluster.holds import nodes as nodes
 from tests.cluster.holds import polities as polities

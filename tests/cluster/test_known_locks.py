@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli import ElectionAborted, StillWorking
 from polity_cli.devcluster import wait_for
-from polity_cli.run.known_locks import KnownLocks
+from polity_cli.run.holding.known_locks import KnownLocks
 from tests.cluster.holds import nodes as nodes
 from tests.cluster.holds import polities as polities
 from tests.cluster.holds import role as role

@@ -14,7 +14,7 @@ from tests.support.terminals import tty as tty
 
 pytestmark = pytest.mark.slow
 
-PREAMBLE = "import sys; from polity_cli.run import ancestor_lock; ancestor_lock.GRACE_S = 0.5; "
+PREAMBLE = "import sys; from polity_cli.run.waiting import ancestor_lock; ancestor_lock.GRACE_S = 0.5; "
 MAIN = "from polity_cli.cli.main import main; main()"
 ACQUIRE = "from polity_cli import Polity; Polity().hold(sys.argv[1]).acquire().release()"
 RUN = shlex.join([sys.executable, "-c", PREAMBLE + MAIN, "run"]) + ' "$0"'

@@ -17,7 +17,7 @@ from polity_cli.errors import (
 )
 from polity_cli.hints import LOCATION_VARIABLES
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.wait_messages import WaitMessages
+from polity_cli.run.waiting.wait_messages import WaitMessages
 from tests.support.commands import NO_AGENT
 
 TOKEN = 'rpc_auth_file = "token"\n'

@@ -11,8 +11,8 @@ from polity_cli.jobs import with_service
 from polity_cli.jobs.command import CapturedCommand
 from polity_cli.jobs.definition import JobDefinition
 from polity_cli.jobs.schedule import Schedule
+from polity_cli.run.holding.runner import SupervisedCommand
 from polity_cli.run.reasons import ending_of
-from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.run.work import Ended
 from polity_cli.wire.report import NodeReport, WorkReport

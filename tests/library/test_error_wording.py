@@ -16,10 +16,10 @@ from polity_cli.devcluster import wait_for
 from polity_cli.hints import WAIT_LONGER, library_text
 from polity_cli.operations.library_errors import library_errors
 from polity_cli.operations.seats import all_held
-from polity_cli.run.candidacy import _invisible_run_error
+from polity_cli.run.acquiring.candidacy import _invisible_run_error
 from polity_cli.run.conflicts import already_running_error
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.wait_messages import WaitMessages
+from polity_cli.run.waiting.wait_messages import WaitMessages
 from tests.support.imports import PACKAGE, imports
 
 OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
@@ -37,11 +37,11 @@ ONLY_COMMANDS = {
     "maintenance/pin_cases.py": "the library cannot pin",
     "status/supervisor_problems.py:_down_under_pin": "the option with which an operator has pinned",
     "status/service_hints.py:for_crashes": "part of an operator's command",
-    "run/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
-    "run/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
-    "run/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
+    "run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
+    "run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
+    "run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
     "run/reasons.py": "the reasons in a role's log are protocol",
-    "run/reload.py": "a block reloads no settings",
+    "run/waiting/reload.py": "a block reloads no settings",
     "run/slots/cron.py": "a block has no cron line",
     "run/slots/runs.py:too_old": "a block has no cron line",
     **dict.fromkeys(

@@ -4,7 +4,7 @@ from math import inf
 
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.tenure import VOTER_LIST
-from polity_cli.run import confirmer
+from polity_cli.run.holding import confirmer
 from polity_cli.voter import bound, events, handler, heartbeats, leases
 from polity_cli.voter.bound import KeptLease
 from polity_cli.voter.heartbeats import HeartbeatVoter

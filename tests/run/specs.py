@@ -13,8 +13,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run import run_locks
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holding.runner import Runner
 from polity_cli.run.process.watchdog_link import WatchdogLink
-from polity_cli.run.runner import Runner
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s

@@ -13,9 +13,10 @@ import pytest
 from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
-from polity_cli.run import abandoned_roles, run_locks
-from polity_cli.run.abandoned_roles import AbandonedRoles, clear, release_abandoned
-from polity_cli.run.survivors import kill_survivors
+from polity_cli.run import run_locks
+from polity_cli.run.releasing import abandoned_roles
+from polity_cli.run.releasing.abandoned_roles import AbandonedRoles, clear, release_abandoned
+from polity_cli.run.releasing.survivors import kill_survivors
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline
 from tests.run.specs import SETTINGS, VOTER_LIST, held_role

@@ -11,8 +11,8 @@ from polity_cli.client.connect import Dialer
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.tenure import VOTER_LIST, Tenure
 from polity_cli.consensus.voter_list import Enrolled, first_record
-from polity_cli.run import confirmer
-from polity_cli.run.confirmer import Confirmer
+from polity_cli.run.holding import confirmer
+from polity_cli.run.holding.confirmer import Confirmer
 from polity_cli.run.spec import Bounds
 from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.run import runner as runner_module
+from polity_cli.run.holding import runner as runner_module
 from polity_cli.run.spec import Bounds, HealthCheck
 from polity_cli.run.work import Ended
 from polity_cli.system import processes

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.run.reasons import stopped, unhealthy
-from polity_cli.run.relapse import pause_s
+from polity_cli.run.waiting.relapse import pause_s
 
 SICK = unhealthy("the check ended with 1")
 

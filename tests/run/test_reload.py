@@ -13,8 +13,8 @@ from polity_cli.config.settings import load
 from polity_cli.errors import SerfUnreachable
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.reload import LastGoodSettings
 from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.run.waiting.reload import LastGoodSettings
 from tests.simulator.source import replace_source
 
 GOOD = "[roles.job]\npriority = 1\n"

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.consensus.messages import Renew
 from polity_cli.errors import NoQuorum
-from polity_cli.run import renewer
+from polity_cli.run.holding import renewer
 from polity_cli.run.spec import Bounds
 from polity_cli.system.stop import Stop
 from tests.run.specs import held_role

@@ -18,8 +18,8 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holding.confirmer import Confirmer
 from polity_cli.run.spec import Bounds
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import boottime_s

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from polity_cli.config.failover import MAX_PRIORITY
-from polity_cli.run.spread import CandidateQueue, balanced_successors, priority_of
+from polity_cli.run.waiting.spread import CandidateQueue, balanced_successors, priority_of
 
 
 def settle(queues, own_services, rng):

@@ -16,7 +16,7 @@ from polity_cli.run.acquiring.first_lease import confirm
 from polity_cli.run.acquiring.permission import check_permitted
 from polity_cli.run.acquiring.winning import win
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.runner import SupervisedCommand
+from polity_cli.run.holding.runner import SupervisedCommand
 from polity_cli.run.stages import ChosenSeat, Won
 from polity_cli.run.work import RunWork
 

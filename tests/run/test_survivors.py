@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.run import survivors
+from polity_cli.run.releasing import survivors
 from polity_cli.run.run_locks import lock_run
 from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import is_running, state_of
@@ -29,7 +29,7 @@ pytestmark = pytest.mark.slow
 AGENT = """
 import os, sys
 from polity_cli.run.run_locks import RunLock
-from polity_cli.run.survivors import kill_survivors
+from polity_cli.run.releasing.survivors import kill_survivors
 file = RunLock("", os.open(sys.argv[1], os.O_RDONLY))
 os.setgid(65534)
 os.setuid(65534)
@@ -153,7 +153,9 @@ def test_unrelated_processes_do_not_keep_the_role(run, monkeypatch):
 
 
 def scope_of_a_container():
-    program = "from polity_cli.run.survivors import new_invocation; print(new_invocation('').pid_scope)"
+    program = (
+        "from polity_cli.run.releasing.survivors import new_invocation; print(new_invocation('').pid_scope)"
+    )
     argv = ["unshare", "--pid", "--fork", "--mount-proc", sys.executable, "-c", program]
     return subprocess.check_output(argv, text=True).strip()
 
@@ -169,7 +171,7 @@ def test_a_successor_that_has_inherited_the_id_spares_its_own_proxy(run):
     program = f"""
 import os
 from polity_cli.run.run_locks import RunLock
-from polity_cli.run.survivors import kill_survivors
+from polity_cli.run.releasing.survivors import kill_survivors
 from polity_cli.system.proxy import fork_runner
 fork_runner()
 exit(len(kill_survivors(RunLock("", os.open({run.lock.path!r}, os.O_RDONLY)).record(), "n1")))

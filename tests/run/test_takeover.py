@@ -27,12 +27,13 @@ from polity_cli.errors import (
     PolityError,
     SlotTaken,
 )
-from polity_cli.run import queue, takeover
+from polity_cli.run import takeover
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.run_locks import RunLock, lock_number
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.run.use import record_use
+from polity_cli.run.waiting import queue
 from polity_cli.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 from tests.simulator.calls import Died, alter

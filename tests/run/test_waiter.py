@@ -7,7 +7,7 @@ from polity_cli.client.client import Client
 from polity_cli.errors import LostElection, SerfUnreachable, SlotTaken
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec, Slot
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.waiter import Waiter
 from tests.run.specs import SETTINGS
 
 FIRST = "polity: standing by for job: n2 holds job (term 3)"

@@ -43,9 +43,9 @@ from polity_cli.membership.log_copier import LogCopier
 from polity_cli.operations import rescue_wait
 from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.run import reasons
-from polity_cli.run.abandoned_roles import release_abandoned
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.releasing.abandoned_roles import release_abandoned
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.slots.runs import read_runs
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec

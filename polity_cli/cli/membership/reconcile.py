@@ -15,7 +15,7 @@ from polity_cli.errors import NoQuorum, NotFounded
 from polity_cli.membership.reconcile import reconcile_until_settled
 from polity_cli.operations.gate import Caller, admitted
 from polity_cli.operations.log_copy import copy_logs
-from polity_cli.run.abandoned_roles import release_abandoned
+from polity_cli.run.releasing.abandoned_roles import release_abandoned
 from polity_cli.system.clock import monotonic, sleep
 
 _TICK_S = 0.5

@@ -16,8 +16,8 @@ from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTak
 from polity_cli.operations.seats import check_seats
 from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
 from polity_cli.run.frontend import not_started
+from polity_cli.run.holding.runner import SupervisedCommand
 from polity_cli.run.reasons import ending_of
-from polity_cli.run.runner import SupervisedCommand
 from polity_cli.run.slots.cron import warnings_about
 from polity_cli.run.slots.retries import Attempts, described
 from polity_cli.run.slots.runs import SlotPaused

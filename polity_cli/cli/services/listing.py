@@ -16,7 +16,7 @@ from polity_cli.errors import PolityError
 from polity_cli.operations.drains import is_drained, seems_drained
 from polity_cli.operations.reports import read_reports, remaining_resources
 from polity_cli.operations.work_locks import blocking_node
-from polity_cli.run.spread import is_preferred_node
+from polity_cli.run.waiting.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S

@@ -10,19 +10,19 @@ from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.rescue_wait import RescueWatch
-from polity_cli.run.candidacy import Candidacy
+from polity_cli.run.acquiring.candidacy import Candidacy
+from polity_cli.run.acquiring.local_lock import LocalLock
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.local_lock import LocalLock
 from polity_cli.run.releasing.release import Releaser
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.slots.catch_up import CatchUpCheck
 from polity_cli.run.spec import RunSpec
 from polity_cli.run.stages import RunProgress
 from polity_cli.run.takeover import first_lease_s
-from polity_cli.run.waiter import Waiter
 from polity_cli.run.waiting.eligibility import EligibilityChecks
 from polity_cli.run.waiting.seat_choice import SeatChooser
+from polity_cli.run.waiting.waiter import Waiter
 from polity_cli.run.work import RunWork
 
 

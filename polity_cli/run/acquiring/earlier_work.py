@@ -1,4 +1,4 @@
-"""Waits until the work of all earlier terms has ended. This is step 3; `handover.py` has the reasoning."""
+"""Waits until the work of all earlier terms has ended. This is step 3; `run/handover.py` explains it."""
 
 from math import ceil
 

@@ -2,7 +2,7 @@
 
 from polity_cli.operations.rescue_wait import check_has_joined
 from polity_cli.run.acquiring.attempt import Attempt
-from polity_cli.run.candidacy import leave_term
+from polity_cli.run.acquiring.candidacy import leave_term
 from polity_cli.run.slots.runs import is_too_old, too_old
 from polity_cli.run.stages import Confirmed, Free, Permitted
 from polity_cli.system.clock import Deadline, boottime_s

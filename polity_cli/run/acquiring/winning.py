@@ -4,10 +4,10 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import LostElection
 from polity_cli.operations.own_voter import note_on_case
-from polity_cli.run import abandoned_roles
 from polity_cli.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.run.frontend import not_started
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.releasing import abandoned_roles
 from polity_cli.run.stages import Locked, Permitted, Won
 from polity_cli.run.takeover import first_lease_s
 from polity_cli.run.use import record_use, record_use_if_held_permanently

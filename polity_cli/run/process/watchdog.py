@@ -29,7 +29,7 @@ The watchdog enforces the deadline, so the command cannot overrun it even if the
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command, and then
 releases the role, unless some processes could not be killed. If the runner dies before `go`, the watchdog
 knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the command's
-process group, or on a terminal its first process (`parent_death.py`, `run/survivors.py`).
+process group, or on a terminal its first process (`parent_death.py`, `run/releasing/survivors.py`).
 
 Without a terminal, the command leads a new process group. With one, it stays in the caller's group, which the
 watchdog leaves and never signals. There are then more lines (`terminal.py`):

@@ -14,9 +14,9 @@ from functools import partial
 from polity_cli.run.process import watchdog
 from polity_cli.run.process.forking import fork
 from polity_cli.run.reasons import KILLED
+from polity_cli.run.releasing.survivors import INVOCATION_VARIABLE, new_invocation
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import RunSpec
-from polity_cli.run.survivors import INVOCATION_VARIABLE, new_invocation
 from polity_cli.system.process_exit import foreground_group
 
 

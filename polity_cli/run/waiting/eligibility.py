@@ -8,11 +8,11 @@ from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.only_if import check_eligible
 from polity_cli.operations.drains import DrainWatch
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.nesting import is_inside_run
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.shutdown import check_no_shutdown
 from polity_cli.run.spec import RunSpec
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.nesting import is_inside_run
+from polity_cli.run.waiting.waiter import Waiter
 from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 

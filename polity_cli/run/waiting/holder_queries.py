@@ -9,10 +9,10 @@ from polity_cli.errors import NotFounded, PolityError
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.run.conflicts import already_running_error, lost_election_error
-from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.use import record_use_if_held_permanently
-from polity_cli.run.wait_messages import WaitMessages
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.waiting.wait_limit import WaitLimit
+from polity_cli.run.waiting.wait_messages import WaitMessages
 from polity_cli.system.clock import Deadline, monotonic
 
 ASK_QUORUM_S = 5.0

@@ -4,8 +4,8 @@ from polity_cli.client.client import Client
 from polity_cli.client.follow import Follower
 from polity_cli.consensus.places import Place
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.queue import OwnPlace
-from polity_cli.run.seats import POLL_S, Seats
+from polity_cli.run.waiting.queue import OwnPlace
+from polity_cli.run.waiting.seats import POLL_S, Seats
 from polity_cli.system.clock import monotonic
 
 

@@ -6,12 +6,12 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.operations.gate import Caller
-from polity_cli.run.queue import OwnPlace
-from polity_cli.run.quorum_backoff import QuorumBackoff
-from polity_cli.run.seats import LONGEST_SLEEP_S, Seats
 from polity_cli.run.spec import QUERY_TIMEOUT_S
-from polity_cli.run.spread import StandbyBalancer
 from polity_cli.run.waiting.notifications import SeatNotifications
+from polity_cli.run.waiting.queue import OwnPlace
+from polity_cli.run.waiting.quorum_backoff import QuorumBackoff
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, Seats
+from polity_cli.run.waiting.spread import StandbyBalancer
 from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger

@@ -17,11 +17,11 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.slots.catch_up import CatchUpCheck
 from polity_cli.run.slots.runs import is_too_old, refusal, too_old
 from polity_cli.run.spec import RunSpec
-from polity_cli.run.spread import priority_of
 from polity_cli.run.stages import ChosenSeat, RunProgress
-from polity_cli.run.unfit import UnfitStandby
-from polity_cli.run.waiter import Waiter
 from polity_cli.run.waiting.eligibility import EligibilityChecks
+from polity_cli.run.waiting.spread import priority_of
+from polity_cli.run.waiting.unfit import UnfitStandby
+from polity_cli.run.waiting.waiter import Waiter
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire.report import Phase

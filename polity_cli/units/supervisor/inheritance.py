@@ -13,7 +13,7 @@ from polity_cli.client.client import Client
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.renewals import Renewals
+from polity_cli.run.holding.renewals import Renewals
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, QUERY_TIMEOUT_S, Bounds, RunSpec
 from polity_cli.run.stages import Confirmed

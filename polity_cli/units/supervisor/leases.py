@@ -1,6 +1,6 @@
 """Provides the lease helpers that a supervisor uses for both its role and its work lock."""
 
-from polity_cli.run.renewals import Renewals
+from polity_cli.run.holding.renewals import Renewals
 from polity_cli.system.clock import boottime_s
 from polity_cli.units.supervisor.rules.facts import LeaseFacts
 

@@ -13,7 +13,7 @@ from polity_cli.run.frontend import Frontend
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import QUERY_TIMEOUT_S
-from polity_cli.run.unfit import UnfitStandby
+from polity_cli.run.waiting.unfit import UnfitStandby
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop

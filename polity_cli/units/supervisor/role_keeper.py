@@ -10,11 +10,11 @@ from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.relapse import RetryDelayed
-from polity_cli.run.renewals import Renewals, log_notices
+from polity_cli.run.holding.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import showing_command
 from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.stages import Confirmed
+from polity_cli.run.waiting.relapse import RetryDelayed
 from polity_cli.run.work import Ended
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger

@@ -10,7 +10,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import Busy, NotFounded, PolityError
 from polity_cli.run import pins, reasons
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.renewals import Renewals
+from polity_cli.run.holding.renewals import Renewals
 from polity_cli.run.spec import QUERY_TIMEOUT_S
 from polity_cli.run.work_lock import WorkLock
 from polity_cli.system.clock import Deadline, boottime_s

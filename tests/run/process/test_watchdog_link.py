@@ -9,10 +9,10 @@ import sys
 import pytest
 
 from polity_cli.devcluster import wait_for
+from polity_cli.run.holding.runner import Runner
 from polity_cli.run.process import watchdog_link
 from polity_cli.run.process.watchdog_link import WatchdogLink
 from polity_cli.run.run_locks import lock_run
-from polity_cli.run.runner import Runner
 from polity_cli.system.processes import state_of
 from tests.run.specs import held_role, run
 

@@ -8,8 +8,8 @@ from polity_cli.client.client import Client
 from polity_cli.errors import PolityError
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.holder import HolderOrder
+from polity_cli.run.holding.renewals import Renewals
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.renewals import Renewals
 from polity_cli.run.spec import BlockSpec, RunSpec, slot_name
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.stop import Stop

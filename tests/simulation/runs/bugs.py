@@ -12,13 +12,14 @@ from polity_cli.client.leases import Leases
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import NoQuorum, OutcomeUnknown
-from polity_cli.run import abandoned_roles, lifecycle
+from polity_cli.run import lifecycle
 from polity_cli.run.acquiring import earlier_work
-from polity_cli.run.candidacy import Candidacy
+from polity_cli.run.acquiring.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder
-from polity_cli.run.runner import Runner
+from polity_cli.run.holding.runner import Runner
+from polity_cli.run.releasing import abandoned_roles
 from polity_cli.voter import leases
 from tests.simulation.runs.plan import LONG_BOUNDS, Incident, Kind, RunPlan, Schedule, Stall
 

@@ -1,8 +1,8 @@
 """Simulates the watchdog and the command of a run, for the shipped runner.
 
-The shipped code asks a quorum and drives the holder (`run/runner.py`). The simulated watchdog keeps the
-deadline like the real one (`run/process/watchdog.py`), and continues while its node is paused. It gives the
-role back by the shipped command with the arguments that the runner gave it.
+The shipped code asks a quorum and drives the holder (`run/holding/runner.py`). The simulated watchdog keeps
+the deadline like the real one (`run/process/watchdog.py`), and continues while its node is paused. It gives
+the role back by the shipped command with the arguments that the runner gave it.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 
 from polity_cli.cli.roles.resign import resign
 from polity_cli.run.holder import HolderOrder
+from polity_cli.run.holding.runner import Runner
 from polity_cli.run.process.watchdog_link import assignment_of
 from polity_cli.run.run_locks import showing_command
-from polity_cli.run.runner import Runner
 from polity_cli.run.work import Ended
 from tests.simulation.runs.process import Process, current
 

@@ -22,7 +22,8 @@ from polity_cli.config.environment import DEFAULT_NAMESPACE
 from polity_cli.config.settings import Settings
 from polity_cli.errors import SerfUnreachable
 from polity_cli.operations import gate
-from polity_cli.run import confirmer, run_locks, runner
+from polity_cli.run import run_locks
+from polity_cli.run.holding import confirmer, runner
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.transport.port import Node

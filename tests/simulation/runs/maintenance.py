@@ -30,9 +30,9 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import NotFit
 from polity_cli.maintenance import node_checks
 from polity_cli.operations.seats import split_seat
-from polity_cli.run import lifecycle, nesting
-from polity_cli.run.known_locks import lock_topics
-from polity_cli.run.waiting import eligibility
+from polity_cli.run import lifecycle
+from polity_cli.run.holding.known_locks import lock_topics
+from polity_cli.run.waiting import eligibility, nesting
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs import block

@@ -24,13 +24,14 @@ from polity_cli.maintenance.pause import Pause
 from polity_cli.maintenance.retry_loop import operation_deadline
 from polity_cli.operations import drains
 from polity_cli.operations.drains import DrainWatch
-from polity_cli.run import known_locks, lifecycle, local_lock, nesting
-from polity_cli.run.acquiring import permission
+from polity_cli.run import lifecycle
+from polity_cli.run.acquiring import local_lock, permission
 from polity_cli.run.handover import Wait
+from polity_cli.run.holding import known_locks
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.stages import Permitted
 from polity_cli.run.takeover import DeadRunDetector
-from polity_cli.run.waiting import eligibility
+from polity_cli.run.waiting import eligibility, nesting
 from polity_cli.system.clock import Deadline
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import failure_of, simulate

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from polity_cli.client.session import Session
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.waiter import Waiter
 
 if TYPE_CHECKING:
     from collections.abc import Callable

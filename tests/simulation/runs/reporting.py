@@ -6,7 +6,7 @@ from polity_cli.client.client import Client
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.reports import inspector
 from polity_cli.reports.store import ReportStore
-from polity_cli.run.known_locks import lock_topics
+from polity_cli.run.holding.known_locks import lock_topics
 from polity_cli.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
 from polity_cli.transport.questions import QUESTION, decode, encode

@@ -26,10 +26,11 @@ from polity_cli.consensus import messages as m
 from polity_cli.errors import PolityError
 from polity_cli.failover.service import FailoverService
 from polity_cli.membership import voters
-from polity_cli.run import command_runs, runner
-from polity_cli.run.abandoned_roles import release_abandoned
-from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
+from polity_cli.run import command_runs
+from polity_cli.run.holding import runner
+from polity_cli.run.releasing.abandoned_roles import release_abandoned
 from polity_cli.run.takeover import FIRST_LEASE_S
+from polity_cli.run.waiting.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.wire import codec

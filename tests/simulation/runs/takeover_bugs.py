@@ -13,7 +13,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.run import lifecycle, takeover
 from polity_cli.run.acquiring import earlier_work
-from polity_cli.run.candidacy import Candidacy
+from polity_cli.run.acquiring.candidacy import Candidacy
 from polity_cli.run.handover import Wait
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder

@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from polity_cli.consensus import messages as m
-from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
-from polity_cli.run.waiter import Waiter
+from polity_cli.run.waiting.queue import QUEUE_ENTRY_TTL_S
+from polity_cli.run.waiting.waiter import Waiter
 from tests.simulation.runs.crowd import LEASE_S, QUEUED_S, VOTERS, Crowd
 from tests.simulation.runs.environment import _Port
 from tests.simulation.runs.plan import Incident, Kind

@@ -9,8 +9,8 @@ import pytest
 from polity_cli.client.leases import Leases
 from polity_cli.consensus import lease_list
 from polity_cli.errors import NoQuorum, StillWorking
-from polity_cli.run import nesting
 from polity_cli.run.spec import Bounds
+from polity_cli.run.waiting import nesting
 from tests.checkers.runs import spans
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import simulate

@@ -4,8 +4,8 @@ import pytest
 
 from polity_cli.maintenance import pin
 from polity_cli.run import pins
-from polity_cli.run.renewals import Renewals
-from polity_cli.run.renewer import Renewer
+from polity_cli.run.holding.renewals import Renewals
+from polity_cli.run.holding.renewer import Renewer
 from polity_cli.run.reporter import Reporter
 from polity_cli.units.supervisor.work_lock_manager import WorkLockManager
 from tests.checkers.operation import Violation

@@ -6,8 +6,8 @@ import pytest
 
 from polity_cli.config.failover import FailoverPolicy
 from polity_cli.config.settings import Settings
-from polity_cli.run import seats
-from polity_cli.run.seats import Seats
+from polity_cli.run.waiting import seats
+from polity_cli.run.waiting.seats import Seats
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.process import current

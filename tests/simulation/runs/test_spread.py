@@ -14,10 +14,10 @@ from polity_cli.errors import OutcomeUnknown, PolityError, StillWorking
 from polity_cli.maintenance.drain import Drain
 from polity_cli.maintenance.rebalance import Rebalance
 from polity_cli.maintenance.retry_loop import RetryLoop
-from polity_cli.run import spread
-from polity_cli.run.queue import OwnPlace
 from polity_cli.run.spec import Bounds
-from polity_cli.run.spread import StandbyBalancer
+from polity_cli.run.waiting import spread
+from polity_cli.run.waiting.queue import OwnPlace
+from polity_cli.run.waiting.spread import StandbyBalancer
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.checkers.runs import check_runs, spans

@@ -6,7 +6,7 @@ from itertools import pairwise
 
 import pytest
 
-from polity_cli.run import candidacy
+from polity_cli.run.acquiring import candidacy
 from polity_cli.run.spec import Bounds
 from tests.checkers.operation import Violation
 from tests.checkers.runs import Span, spans

@@ -9,7 +9,7 @@ from logging import ERROR, INFO
 from math import inf
 
 from polity_cli.run import reasons
-from polity_cli.run.runner import ROLE_LOST, UNHEALTHY
+from polity_cli.run.holding.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.run.work import Ended
 from polity_cli.system.systemd import ActiveState
 from polity_cli.units.definition import FAILED_STOP_S, SHUTDOWN_STOP_S

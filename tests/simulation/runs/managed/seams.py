@@ -6,8 +6,8 @@ from functools import partial
 from types import SimpleNamespace
 
 from polity_cli.client.client import Client
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
+from polity_cli.run.holding.confirmer import Confirmer
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.reporter import Reporter
 from polity_cli.run.work_lock import WorkLock

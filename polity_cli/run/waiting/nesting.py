@@ -9,8 +9,8 @@ before that work finishes, and a drain that has seen the work finish finds the r
 import os
 
 from polity_cli.client.session import Session
-from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import has_command, has_runner
+from polity_cli.run.waiting.queue import own_address
 from polity_cli.system.clock import Deadline
 
 

@@ -1,9 +1,9 @@
 """Renews the leases of all roles that this process holds, using one heartbeat thread.
 
 A confirmation sends the same heartbeat (see `voter/heartbeats.py`) twice, and a quorum must accept both. As
-in `handover.py`, the first records the lease, and the second proves that no later tenure had been chosen by
-then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which uses full
-queries, while its heartbeats fail or after a later term has been seen.
+in `run/handover.py`, the first records the lease, and the second proves that no later tenure had been chosen
+by then. A heartbeat cannot report that a role is lost. A role therefore also gets a `Renewer`, which uses
+full queries, while its heartbeats fail or after a later term has been seen.
 
 A renewer is expensive: each voter commits to disk, and every node may have to relay Serf queries. Whether a
 late heartbeat starts one depends on the cause:
@@ -29,7 +29,7 @@ from polity_cli.consensus.tenure import Tenure, is_joint_epoch
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.run.held_role import HeldRole
-from polity_cli.run.renewer import Renewer
+from polity_cli.run.holding.renewer import Renewer
 from polity_cli.run.spec import Bounds
 from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.forks import after_fork

@@ -26,7 +26,7 @@ from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import NoQuorum
 from polity_cli.operations.seats import role_of_seat
 from polity_cli.operations.waiters import queue_of, tenures_in_ledger
-from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger

@@ -13,9 +13,9 @@ from polity_cli.consensus.operation import Verdict
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.run.held_role import check_released
 from polity_cli.run.reasons import LEFT_HELD, ended_with
+from polity_cli.run.releasing.survivors import kill_survivors
 from polity_cli.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.run.spec import QUERY_TIMEOUT_S
-from polity_cli.run.survivors import kill_survivors
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.processes import describe, of_environment, refuses_signals, variable_of
@@ -177,7 +177,8 @@ def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline)
     """Return whether any process on this node may still be working under the record's role.
 
     Processes from earlier terms, such as a server that --leave-running has spared, do not count if the killed
-    run had recorded a lease. It did that only after it had waited for all earlier commands (`handover.py`).
+    run had recorded a lease. It did that only after it had waited for all earlier commands
+    (`run/handover.py`).
     """
     pids = of_environment(f"POLITY_ROLE={record.role}", f"POLITY_NODE={session.node}")
     if not pids:

@@ -21,10 +21,10 @@ from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
-from polity_cli.run.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
 from polity_cli.run.takeover import FIRST_LEASE_S
+from polity_cli.run.waiting.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 
 POLL_S = 0.5

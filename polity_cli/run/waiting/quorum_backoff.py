@@ -7,8 +7,8 @@ when a voter or this node's `polity agent` comes back.
 from math import inf
 
 from polity_cli.client.session import Session
-from polity_cli.run.seats import LONGEST_SLEEP_S, POLL_S, Seats
 from polity_cli.run.spec import RunSpec
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, POLL_S, Seats
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.log import logger

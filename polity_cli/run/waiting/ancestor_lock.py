@@ -17,10 +17,10 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.errors import Busy
 from polity_cli.hints import Hint
-from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import is_locked_by
-from polity_cli.run.seats import SeatState
 from polity_cli.run.spec import BlockSpec, RunSpec
+from polity_cli.run.waiting.queue import own_address
+from polity_cli.run.waiting.seats import SeatState
 from polity_cli.system.clock import Deadline
 from polity_cli.system.process_stat import ancestors, stat_field
 from polity_cli.system.processes import children

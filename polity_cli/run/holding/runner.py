@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 from math import inf
 
 from polity_cli.run.holder import TOO_OLD, HolderOrder
+from polity_cli.run.holding.renewals import Renewals, log_notices
 from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
@@ -21,7 +22,6 @@ from polity_cli.run.process.terminal import FORWARDED_SIGNALS, SharedTerminal
 from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
-from polity_cli.run.renewals import Renewals, log_notices
 from polity_cli.run.run_locks import RunLock
 from polity_cli.run.shutdown import with_stop_cause
 from polity_cli.run.spec import RunSpec

@@ -26,19 +26,19 @@ from polity_cli.errors import (
 )
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held
-from polity_cli.run.ancestor_lock import AncestorCheck
 from polity_cli.run.conflicts import HolderInDoubt
 from polity_cli.run.frontend import Frontend
-from polity_cli.run.quorum_backoff import QuorumBackoff
-from polity_cli.run.relapse import restart_delay_for
-from polity_cli.run.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.slots.waiting_slot import WaitingSlot
 from polity_cli.run.spec import RunSpec, ServiceSpec
-from polity_cli.run.wait_messages import WaitMessages
+from polity_cli.run.waiting.ancestor_lock import AncestorCheck
 from polity_cli.run.waiting.holder_queries import ASK_QUORUM_S, HolderQueries
 from polity_cli.run.waiting.notifications import SeatNotifications
 from polity_cli.run.waiting.queue_member import QueueMember
+from polity_cli.run.waiting.quorum_backoff import QuorumBackoff
+from polity_cli.run.waiting.relapse import restart_delay_for
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.waiting.wait_limit import WaitLimit
+from polity_cli.run.waiting.wait_messages import WaitMessages
 from polity_cli.system.clock import monotonic, uniform
 from polity_cli.system.log import logger
 

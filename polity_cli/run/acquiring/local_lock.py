@@ -1,6 +1,6 @@
 """Acquires the node-local lock on a role, so that a node runs only one command for the role at a time.
 
-This is step 1 of `lifecycle.py`. `run_locks.py` implements the lock file itself.
+This is step 1 of `run/lifecycle.py`. `run/run_locks.py` implements the lock file itself.
 """
 
 from functools import partial
@@ -12,12 +12,12 @@ from polity_cli.hints import ANOTHER_RUN
 from polity_cli.run.conflicts import already_running_error
 from polity_cli.run.frontend import Frontend, not_started
 from polity_cli.run.handover import is_lease_expired_or_replaced
-from polity_cli.run.queue import own_address
 from polity_cli.run.run_locks import RunLock, has_runner, lock_run, term_of_block
 from polity_cli.run.slots.runs import slot_not_run_error
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.stages import ChosenSeat, Locked
 from polity_cli.run.use import is_known_lock
+from polity_cli.run.waiting.queue import own_address
 from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.forks import no_fork

@@ -15,10 +15,10 @@ from polity_cli.operations.waiters import has_local_queues, queue_of
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.handover import has_other_local_run
-from polity_cli.run.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.reasons import DRAINED, is_requested_move
-from polity_cli.run.seats import LONGEST_SLEEP_S
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
+from polity_cli.run.waiting.queue import QUEUE_ENTRY_TTL_S
+from polity_cli.run.waiting.seats import LONGEST_SLEEP_S
 from polity_cli.system.clock import Deadline, monotonic, time
 from polity_cli.transport.port import ANSWER_S
 

@@ -6,10 +6,10 @@ from math import inf
 
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.run.confirmer import Confirmer
 from polity_cli.run.held_role import HeldRole
 from polity_cli.run.holder import Holder, HolderOrder
-from polity_cli.run.renewer import PolityReplaced
+from polity_cli.run.holding.confirmer import Confirmer
+from polity_cli.run.holding.renewer import PolityReplaced
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger, occurrence
 
