@@ -3,6 +3,10 @@
 `polity run`, scheduled jobs, service supervisors and the library's `hold` all use this package. Start with
 `lifecycle.py` for the sequence of steps, and `holder.py` for the rule that prevents split brain.
 
+The subpackages follow the steps: `waiting/` comes before step 1, `acquiring/` has steps 1 to 4, `holding/`
+and `process/` have step 5, and `releasing/` has step 6. `slots/` adds the rules for jobs. The modules at this
+level are shared by several steps, or with other packages.
+
 The modules share these terms:
 
 - A *run* is one pass through that sequence, from waiting for the role to releasing it.
