@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 
 from polity_cli.devcluster import wait_for
+from tests.cluster.waiters import waiting
 from tests.support.needs import demand
 
 LEASE_S = 600
@@ -38,12 +39,12 @@ def nodes(shared_cluster):
 def block(tmp_path):
     with ExitStack() as stack:
 
-        def start(node, user):
+        def start(node, user, program=BLOCK):
             env = os.environ | node.env
             if user != "root":
                 env |= {"POLITY_STATE_DIR": "/nonexistent/polity"}
                 env.pop("POLITY_CONFIG", None)
-            line = [sys.executable, "-c", BLOCK, tmp_path.name, user]
+            line = [sys.executable, "-c", program, tmp_path.name, user]
             process = subprocess.Popen(line, env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             stack.enter_context(process)
             stack.callback(process.kill)
@@ -102,3 +103,14 @@ def test_a_hold_killed_while_waiting_for_its_predecessor_releases_nothing(nodes,
     assert not works(third, 1)
     first.kill()
     assert works(third)
+
+
+@pytest.mark.slow
+def test_a_pause_waits_for_another_users_hold_with_a_timeout(nodes, block, tmp_path):
+    role = tmp_path.name
+    assert works(block(nodes[0], "nobody", BLOCK.replace("lease_s=", "wait=60, lease_s=")))
+    block(nodes[1], "nobody")
+    wait_for(lambda: "n2" in waiting(nodes[2], role), TIMEOUT_S, "n2 to wait")
+    assert (
+        "is not paused: it is still running on n1" in nodes[2].polity("pause", role, "--timeout", "1").stderr
+    )

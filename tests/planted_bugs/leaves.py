@@ -1,6 +1,7 @@
 """Bugs in `polity leave --drain`, each with a script in which `simulation/runs/leaves.py` must find it."""
 
 from contextlib import nullcontext
+from math import inf
 from typing import NamedTuple
 
 from polity_cli.client.session import Session
@@ -59,7 +60,8 @@ BUGS = {
     ),
     "a lock moves to its waiter": LeaveBug(
         "X4",
-        _script(lock("n0", 1.0, 20.0), lock("n1", 2.0, 1.0)),
+        # Without a timeout, the holder is not known to be a lock, so a plain drain would stop it.
+        _script(lock("n0", 1.0, 20.0)._replace(wait=False, wait_for_s=inf), lock("n1", 2.0, 1.0)),
         (LeaveEvacuation, "_must_finish", Evacuation._must_finish),
     ),
     "a service needs no standby": LeaveBug(
