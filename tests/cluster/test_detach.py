@@ -398,7 +398,7 @@ def test_a_reload_reports_a_missing_agent_and_a_rejected_file(node, tmp_path):
 def test_an_agent_of_an_older_version_is_not_reloaded(node, tmp_path):
     with release(node, releases.LATEST, tmp_path):
         detach(node)
-    ok(node, "found", "--expect", "1", "--wait")
+    ok(ask(node, "found", "--expect", "1", "--wait"))
     done = node.polity("agent", "--reload")
     assert (done.returncode, "a reload is not enough" in done.stderr) == (UNFIT, True)
     assert "was reloaded" not in log_of(node).read_text()

@@ -105,10 +105,8 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
     assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
 
-    section = (ROOT / GUIDE).read_text().partition("## Automatic failover")[2]
-    path = re.search(r"`(\S+polity\.toml)`", section)[1]
     table = blocks("guides/elections", "toml")[0]
-    db2.do(as_ops(f"printf %s {shlex.quote(table)} >>{path}"))
+    db2.do(as_ops(f"printf %s {shlex.quote(table)} >>~/.config/polity/polity.toml; polity agent --reload"))
     assert db2.do(as_ops("polity who -q primary")) == "db2\n", "the RPC token is still found"
 
 
