@@ -632,9 +632,9 @@ class DirectNetwork:
 
     def _voters(self) -> set[str]:
         """Return the recipients that have the voter tag and are alive."""
-        tagged = {node.name for node in self.last_members if node.is_live_voter}
         chosen = self.addressing.choose_nodes(self.last_members)
-        return tagged & chosen if chosen else tagged
+        recipients = [node for node in self.last_members if not chosen or node.name in chosen]
+        return {node.name for node in recipients if node.is_live_voter}
 
     def announce(self, news: Announcement) -> None:
         """Announce a decision, through the agent if possible, so that this process does not wait for Serf."""
