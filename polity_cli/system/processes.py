@@ -218,6 +218,8 @@ def _stat_fields(pid: int, *numbers: int) -> list[str]:
 def signal_all(pids: Iterable[int], number: int) -> None:
     """Signal each process, skipping processes that are gone or that this user may not signal."""
     for pid in pids:
+        if pid == 0:  # how a control group lists another PID namespace's process; to kill(2), our own group
+            continue
         with suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
 

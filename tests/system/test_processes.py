@@ -78,3 +78,8 @@ def test_the_environment_is_readable_while_a_process_executes_another_program():
         finally:
             process.kill()
     assert found == {"here"}
+
+
+def test_a_process_without_an_id_in_this_namespace_is_not_mistaken_for_our_own_group():
+    program = "from polity_cli.system.processes import signal_all; signal_all([0], 15)"
+    assert subprocess.call([sys.executable, "-c", program], start_new_session=True) == 0
