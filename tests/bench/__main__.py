@@ -46,6 +46,7 @@ from tests.bench.idle_agent import measure_idle_agents
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
+from tests.bench.lock_time import measure_lock_time
 from tests.bench.notify import measure_notifications
 from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_machine
 from tests.bench.packages import install_packages
@@ -65,6 +66,7 @@ ROLE = "bench"
 _BENCHMARKS = {
     "elections": "election latency, compared with a bare Serf query (the default)",
     "elect-time": "elections for a vacant, a held and a lost role, compared with the latest release",
+    "lock-time": "time and memory of a lock, also on a terminal, compared with the latest release",
     "succession": "failover time of a role without a lease (needs root)",
     "changes": "clusters with many roles, and adding voters",
     "etcd": "election latency, compared with etcd",
@@ -132,6 +134,8 @@ def main() -> None:
         measure_successions(report, 3 if options.quick else 10)
     elif options.what == "elect-time":
         measure_election_time(report, 20 if options.quick else 100)
+    elif options.what == "lock-time":
+        measure_lock_time(report, 6 if options.quick else 100)
     elif options.what == "start":
         with three_voters() as (node, _):
             measure_elect_start(report, 25 if options.quick else 100, node)
