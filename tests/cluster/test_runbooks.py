@@ -22,7 +22,7 @@ from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_succes
 from tests.support.commands import listener
 from tests.support.needs import demand
 from tests.support.privileges import AS_NOBODY
-from tests.support.releases import LATEST, exported, install
+from tests.support.releases import LATEST, ROOT, exported, install, use
 from tests.support.terminals import CTRL_BACKSLASH, CTRL_C, CTRL_Z, TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -497,7 +497,7 @@ CTRL_T, CTRL_X = "\x14", "\x18"
 NANO = "echo $$ >step.pid; exec nano --ignorercfiles text"
 """It suspends the whole job with SIGSTOP."""
 LOOP = "n=0; for i in $(seq $wait); do sleep 1; n=$i; done; echo missed=$((wait - n))", "missed=0"
-ALWAYS_LISTED = "sleep $wait; jobs -s >listed; echo listed=$(grep -c step listed)", "listed=1"
+ALWAYS_LISTED = "sleep $wait; jobs -s >listed; echo listed=$(wc -l <listed)", "listed=1"
 KILLS_CURRENT_JOB = (
     "sh -c 'echo $$ >other; kill -TSTP $$'\n"
     "sleep $wait; kill -9 %%; sleep 1; kill -0 $(cat other); echo gone=$?",
@@ -654,7 +654,7 @@ def check_suspended(job, row, wait_s):
         job.terminal.see(f"finished{wait_s}")
         assert row.meanwhile[1] in job.terminal.screen
         lines = job.terminal.screen.splitlines()
-        notices = [line for line in lines if "sh step" in line and any(map(line.count, STOPPED.values()))]
+        notices = [line for line in lines if ">other" not in line and any(map(line.count, STOPPED.values()))]
         assert len(notices) == 1
     assert state_of(job.step) == row.step_state
 
@@ -785,6 +785,29 @@ def test_a_suspended_job_keeps_its_lock_next_to_the_latest_release(type_job, clu
     hint = shown.partition("stop the command with `polity ")[2].partition("`")[0]
     assert other.polity(*hint.split()).returncode == 0
     job.terminal.wait_until_idle()
+
+
+def test_a_cluster_upgrades_node_by_node_under_a_suspended_lock(type_job, cluster, role, tmp_path):
+    lease_s = 15
+    files = exported(LATEST, tmp_path)
+    nodes = cluster(3, voters="agent", env={"PYTHONPATH": str(files), "PYTHONSAFEPATH": "1"}).nodes
+    holder, other, last = nodes
+    assert holder.polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
+    installed = {node.name: shutil.copytree(files, tmp_path / node.name) for node in nodes}
+    use(holder, installed[holder.name])
+    job = type_job(f"{POLITY} run {role} --lease {lease_s} -- sh step", node=holder)
+    job.suspend()
+    for node in (other, holder, last):
+        shutil.rmtree(installed[node.name] / "polity_cli")
+        shutil.copytree(ROOT / "polity_cli", installed[node.name] / "polity_cli")
+        install(node, installed[node.name])
+        wait_for(lambda: role in suspended_roles(other), TIMEOUT_S, "the status to show the lock")
+    contender = other.polity("run", role, "--take-over", "--wait-for", str(lease_s + 1), "--", "true")
+    assert (contender.returncode, state_of(job.step)) == (3, "T"), contender.stderr
+    job.terminal.type(FG)
+    job.finish_step()
+    job.terminal.see("status=0")
+    assert ask(other, "who", role).code == VACANT
 
 
 def test_a_command_may_clean_up_after_ctrl_c_has_made_python_kill_the_runner(start):
