@@ -46,7 +46,8 @@ def test_the_guides_settings_take_effect_with_a_reload(host):
         host.do(as_ops(command))
     assert problems(host, doctor).keys().isdisjoint({"reload", "notify"})
     assert "test" in host.do(f"cat {HOME}/notes").lower()
-    assert "polity_has_quorum" in host.do(f"curl -fsS --noproxy '*' {host.address}:7380/metrics")
+    get = f"from urllib.request import urlopen; print(urlopen('http://{host.address}:7380/metrics').read())"
+    assert "polity_has_quorum" in host.do(as_ops(f"/opt/polity/bin/python -c {shlex.quote(get)}"))
     wait_for(lambda: "primary: db1" in host.run(f"cat {HOME}/changes").stdout, 30, "the watcher")
 
 
