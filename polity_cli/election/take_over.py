@@ -168,8 +168,7 @@ class TakeOver:
         # 4. A query reaches a hook, or a running node that `serf force-leave -prune` has removed.
         if report is None:
             self._check_unchanged(target, deadline, retry)
-            answer = session.leases.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S))
-            if answer is not None:
+            if self._holder_answers(target, deadline):
                 return _still_answers(target.holder)
 
         # 5. Those steps may have taken seconds, so the earlier answers are out of date.
@@ -179,6 +178,26 @@ class TakeOver:
 
         # 6. This check must be the last one, because a later win goes unnoticed.
         return self._recent_win(target.holder, deadline)
+
+    def _holder_answers(self, target: _Incumbent, deadline: Deadline) -> bool:
+        """Return whether the holder answers a probe. Raises NoQuorum if Serf never has room for one.
+
+        A probe that the throttle has kept on this node is repeated, and one that it has delayed gets more
+        time. If probes bypassed the throttle, the candidates of a large cluster would flood Serf.
+        """
+        session = self._session
+        network = session.connections.network
+        while session.leases.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S)) is None:
+            # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
+            if not getattr(network, "was_throttled", False):
+                return False
+            if network.has_queried:
+                return _answers_late(session, target.holder, deadline.within(ANSWER_S))
+            self._gone_since_s(target, deadline)
+            self._check_news(target, deadline)
+            if deadline.left_s() < ANSWER_S:
+                raise _serf_overloaded(target.holder)
+        return True
 
     def _check_term(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
         """Raise _TermEnded unless a quorum still shows the old term."""
@@ -299,6 +318,14 @@ def _out_of_time(holder: str) -> NoQuorum:
     )
 
 
+def _serf_overloaded(holder: str) -> NoQuorum:
+    return NoQuorum(
+        f"could not check whether {holder} still answers, because Serf is overloaded with queries, so this "
+        "node did not take over",
+        hint="`serf info` shows the backlog as `query_queue`; try again, or " + WAIT_LONGER,
+    )
+
+
 def _cut_short(target: _Incumbent) -> OutcomeUnknown:
     return OutcomeUnknown(
         f"the time ran out while this node was taking {target.name} over from {target.holder}, which may "
@@ -312,6 +339,15 @@ def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | 
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
     return NodeReport.of(answers[node]) if node in answers else None
+
+
+def _answers_late(session: Session, node: str, deadline: Deadline) -> bool:
+    """Keep listening for the answer to the session's latest request, and return whether `node` sends one."""
+    while deadline.left_s() and not session.stop.is_set():
+        received = session.voters.listen(deadline.at_s)
+        if received is not None and received.node == node:
+            return True
+    return False
 
 
 def _still_answers(node: str, down_s: float = 0.0) -> str:

@@ -336,6 +336,10 @@ class DirectNetwork:
         self.listed_voters: set[str] = set()
         self.avoids_serf = False
         """Whether the Serf fallback is disabled for messages that the agent has accepted."""
+        self.was_throttled = False
+        """Whether a Serf query of the latest operation had to wait, because Serf was busy."""
+        self.has_queried = False
+        """Whether a Serf query of that operation has passed the throttle."""
         self._wait_limit_s = wait_limit_s
         self._is_agent_silent = self._has_agent_replied = False
         self._silent_since_s: float | None = None
@@ -500,6 +504,7 @@ class DirectNetwork:
             for node in request.silent:
                 self._latency_s.pop(node, None)
         self._requests.clear()
+        self.was_throttled = self.has_queried = False
         self._deadline_s = -inf
         self._by_serf.forget()
 
@@ -552,8 +557,9 @@ class DirectNetwork:
                 request.is_queried = True
             elif self._link.is_open and not self._by_serf.has_room():
                 request.query_at_s = now_s + 2 * GOSSIP_TICK_S
+                self.was_throttled = True
             else:
-                request.is_queried = True
+                request.is_queried = self.has_queried = True
                 logger.debug(
                     "sending %s through Serf; no answer from: %s; no direct connection to: %s",
                     type(request.message).__name__,

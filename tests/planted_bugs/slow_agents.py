@@ -131,3 +131,18 @@ def a_roll_call_does_not_wait_for_a_leaving_voter(patch):
 @bug(SlowAgents("SA8", scenarios.serf_shows_a_running_voter_as_leaving))
 def no_serf_query_goes_to_a_leaving_voter(patch):
     patch.setattr(DirectNetwork, "_overlooked_voters", lambda _: set())
+
+
+@bug(SlowAgents("SA9", scenarios.serf_is_busy_and_only_a_query_reaches_the_holder))
+def an_unsent_probe_shows_that_the_holder_is_gone(patch):
+    _edit(patch, DirectNetwork, "_send_due_queries", "self.was_throttled = True", "pass")
+
+
+@bug(SlowAgents("SA9", scenarios.serf_is_busy_and_only_a_query_reaches_the_holder))
+def a_late_probe_shows_that_the_holder_is_gone(patch):
+    patch.setattr(take_over, "_answers_late", lambda *_: False)
+
+
+@bug(SlowAgents("SA9", scenarios.serf_is_busy_and_the_holder_is_dead))
+def a_delayed_probe_never_counts(patch):
+    _edit(patch, DirectNetwork, "_send_due_queries", "self.has_queried = ", "")

@@ -10,6 +10,7 @@ n1 to n5 vote, and n6 holds the role. A large cluster has eleven live nodes or m
     SA6  a take-over sends no more Serf queries with agents behind a firewall than without agents
     SA7  a take-over that times out blames the voters only if they are silent
     SA8  a roll call hears a voter that Serf shows as leaving
+    SA9  a probe that Serf has no room for proves nothing, and the take-over continues once there is room
 """
 
 import random
@@ -85,6 +86,9 @@ class _Port(ProcessPort):
         if self.waiting is not None:
             self.waiting.wake()
 
+    def has_room(self):
+        return self.site.has_room()
+
     def ask(self, message, *, again, only=()):
         self.site.queries_s.append(self.site.now_s)
         super().ask(message, again=again, only=only)
@@ -96,6 +100,7 @@ class Site(TakeOverRace):
     def __init__(self, nodes=12, *, patch, folder, seed):
         super().__init__(_Cluster(nodes, patch, folder), random.Random(seed))
         self.patch = patch
+        self.has_room = lambda: True
         self.cluster.chance.seed(seed)
         self.voter_list = self.cluster.enter(self.cluster.record_of(VOTERS, rule=MAJORITY))
         for node in node_names(nodes):
@@ -330,6 +335,29 @@ def serf_shows_a_running_voter_as_leaving(make):
         site.cluster.sleep(1)
 
 
+def serf_is_busy_and_only_a_query_reaches_the_holder(make):
+    """Some of the probes leave the node just before their time is over."""
+    site = make(7)
+    site.cluster.stop_agent(HOLDER)
+    site.cluster.status[HOLDER] = "failed"
+    site.cluster.faults = [Slow(HOLDER, 0.7)]
+    for tenths in range(70, 110, 3):
+        site.has_room = lambda tenths=tenths: site.now_s > tenths / 10
+        require(site.run([SPARE], elect) == [Verdict.LOST], "SA9: a holder that answers was replaced")
+
+
+def serf_is_busy_and_the_holder_is_dead(make):
+    site = make()
+    site.kill_holder()
+    site.has_room = lambda: False
+    for error in site.run(SPARES, partial(_error_of_take_over, ROLE, 30)):
+        require("Serf is overloaded" in error, f"SA9: the error is {error!r}")
+    site.check_queries("SA9", 0)
+
+    site.has_room = lambda: site.now_s > max([12, *site.queries_s]) + 1
+    check_one_winner("SA9", site.run([SPARE], elect), [SPARE])
+
+
 SCENARIOS = (
     all_agents_are_slow,
     the_voters_are_slow_too,
@@ -345,6 +373,8 @@ SCENARIOS = (
     the_time_runs_out_at_each_step,
     the_voters_fall_silent_during_a_take_over,
     serf_shows_a_running_voter_as_leaving,
+    serf_is_busy_and_only_a_query_reaches_the_holder,
+    serf_is_busy_and_the_holder_is_dead,
 )
 
 
