@@ -718,6 +718,7 @@ class Polity:
         if self._closed.is_set() and not self._backend.has_callers_serf:  # the client would connect again
             raise SerfUnreachable("this Polity is closed", hint="make a new one with Polity()")
         with self._client.session(stop) as session:
+            session.waits_for_agent = True
             try:
                 yield session
             finally:
@@ -737,6 +738,7 @@ class Polity:
         def run() -> Tenure:
             try:
                 with self._session(election._abort) as session:
+                    session.waits_for_agent = False  # this may be a holder that hands its role over
                     deadline = Deadline(timeout_s)
                     outcome = operation(session, role, deadline=deadline)
                     if other := session.meant_instead(role, outcome, deadline):

@@ -180,10 +180,15 @@ class Broadcaster:
         self.recipients = set()
         self._attempts = set()
 
+    @property
+    def is_patient(self) -> bool:
+        """Whether `allow_slow_agent` has an effect."""
+        return self.waits_for_agent and self.network.can_wait_for_agent()
+
     def allow_slow_agent(self, deadline: Deadline) -> None:
         """With `waits_for_agent`, let the current operation wait as in `transport/slow_agent.py`.
 
-        This is only for operations that keep asking until their deadline. A probe or a roll call takes
+        This is only for operations that wait for slow voters too. A probe or a roll call takes
         silence for an answer, and would be over before its message has left this node.
         """
         if self.waits_for_agent:

@@ -21,6 +21,7 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.transport.port import ANSWER_S, Received
+from polity_cli.transport.slow_agent import wait_until_s
 from polity_cli.wire import codec, voter_list_codec
 
 R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
@@ -148,8 +149,9 @@ def list_holders(
                 voters,
                 lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
                 m.RegisterList,
-                deadline.within(_OLD_VERSION_S) if is_first_page else deadline,
+                deadline,
                 "`polity roles --cached` shows this node's last known state",
+                may_be_unsupported=is_first_page,
             )
         except NoQuorum:
             if is_first_page and deadline.left_s():
@@ -175,8 +177,9 @@ def list_active(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadlin
         voters,
         lambda head: m.ListRegisters(*head, active_roles.ACTIVE_ONLY),
         m.RegisterList,
-        deadline.within(_OLD_VERSION_S),
+        deadline,
         "try again",
+        may_be_unsupported=True,
     )
     if any(answer.more for answer in answers):
         return None
@@ -417,14 +420,20 @@ def _ask_quorum(
     kind: type[R],
     deadline: Deadline,
     advice: str,
+    *,
+    may_be_unsupported: bool = False,
 ) -> list[R]:
     """Return the answers of a quorum, in the newest epoch that one of its voters knows.
 
     `ask` builds the query from its first fields. Raises NoQuorum, with `advice` as the advice in its hint.
+    With `may_be_unsupported`, the voters get only _OLD_VERSION_S, in addition to any wait for a slow agent.
     """
     assert voters.voter_list is not None
     alive = voters.alive(voters.voter_list.voters)
     voters.allow_slow_agent(deadline)
+    if may_be_unsupported:
+        agent_wait_s = wait_until_s(0.0, deadline.left_s()) if voters.is_patient else 0.0
+        deadline = deadline.within(agent_wait_s + _OLD_VERSION_S)
     first = survey.start(
         ask,
         kind,

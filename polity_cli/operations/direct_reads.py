@@ -1,5 +1,8 @@
 """Supports optional reads, which are cheap over direct connections but not worth a Serf query."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
 from polity_cli.system.clock import Deadline
@@ -11,14 +14,26 @@ def is_direct(session: Session) -> bool:
     return session.has_agent and getattr(session.connections.network, "is_direct", True)
 
 
+def is_patient(session: Session) -> bool:
+    """Return whether the session waits for a slow agent to keep load off Serf. One of 0.9.0 never does."""
+    return getattr(session.voters, "is_patient", False)
+
+
 def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
     """Return a role's tenure, or None if no quorum answers in time over direct connections."""
     if not is_direct(session):
         return None
+    with avoiding_serf(session):
+        return session.query(name, deadline=deadline).tenure
+
+
+@contextmanager
+def avoiding_serf(session: Session) -> Iterator[None]:
+    """Apply `Session.avoid_serf` only within this context."""
     network = session.connections.network
     before = network.avoids_serf
     network.avoids_serf = True
     try:
-        return session.query(name, deadline=deadline).tenure
+        yield
     finally:
         network.avoids_serf = before

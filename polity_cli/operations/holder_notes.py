@@ -7,7 +7,7 @@ a quorum, as in `polity log`, or is left out.
 
 import re
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from typing import TypeVar
 
 from polity_cli.client.local import stored_name, tenure_in
@@ -15,6 +15,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import LedgerError, PolityError, RoleTaken
+from polity_cli.operations.direct_reads import avoiding_serf, is_patient
 from polity_cli.operations.user_reasons import JOB_NOTE, RESERVED_PREFIXES, user_reason
 from polity_cli.system.clock import Deadline
 from polity_cli.system.local_time import local_time
@@ -71,13 +72,20 @@ def _find_entry(session: Session, role: str, tenure: Tenure | None) -> tuple[His
         held = tenure or session.ledger_reader.read(lambda ledger: tenure_in(ledger, role), VACANT)
         entry = None
         if not (held.is_vacant or held.is_paused) and (tenure or held.holder == session.node):
-            if session.reads_start_times and (entry := _ask_quorum(session, role, held)):
+            if session.reads_start_times and (entry := _ask_for_start_time(session, role, held)):
                 return entry, True
             entry = session.ledger_reader.read(lambda ledger: _entry_in_ledger(ledger, role, held), None)
         if entry is None and session.needs_reasons:
             entry = _ask_quorum(session, role, tenure)
         return entry, False
     return None, False
+
+
+def _ask_for_start_time(session: Session, role: str, tenure: Tenure) -> HistoryEntry | None:
+    """Read the entry from a quorum. Every loser does so, which Serf could not carry in a large cluster."""
+    with suppress(PolityError), avoiding_serf(session) if is_patient(session) else nullcontext():
+        return _ask_quorum(session, role, tenure)
+    return None
 
 
 def _ask_quorum(session: Session, role: str, tenure: Tenure | None) -> HistoryEntry | None:

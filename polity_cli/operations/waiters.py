@@ -8,6 +8,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.places import Place, RoleQueue, UnfitNote, key_of, unfit_queue
 from polity_cli.consensus.tenure import Tenure
+from polity_cli.operations.direct_reads import is_patient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
@@ -26,7 +27,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
         return queue
     voter_list = session.voter_list(deadline=deadline)
     sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
-    session.voters.start()
+    _start_read(session, deadline)
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, sends)):
         if isinstance(reply, m.Queue) and voter_list.node_of(reply.voter) == node:
@@ -39,7 +40,7 @@ def excerpt_of(
 ) -> tuple[RoleQueue, int] | None:
     """Ask all voters for `RoleQueue.excerpt`. Returns None if none of them answers. Raises SerfError."""
     voter_list = session.voter_list(deadline=deadline)
-    session.voters.start()
+    _start_read(session, deadline)
     query = m.AskExcerpt(session.voters.rng.id(), voter_list.polity, role, place)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
         if isinstance(reply, m.Excerpt) and voter_list.node_of(reply.voter) == node:
@@ -53,7 +54,7 @@ def places_by_voter(
     """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
     voter_list = session.voter_list(deadline=deadline)
     session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
-    session.voters.start()
+    _start_read(session, deadline)
     silent = set(session.voters.alive(voter_list.voters))
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
@@ -62,6 +63,13 @@ def places_by_voter(
             silent.discard(reply.voter)
             if not silent:
                 return
+
+
+def _start_read(session: Session, deadline: Deadline) -> None:
+    """Start an operation that waits for slow voters, and so may also wait for a slow agent."""
+    session.voters.start()
+    if is_patient(session):
+        session.voters.allow_slow_agent(deadline)
 
 
 def _should_give_up(session: Session, max_sends: int, sends: int) -> bool:

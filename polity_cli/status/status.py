@@ -133,6 +133,7 @@ class Status:
         try:
             with self._client.session(limit_s=_SERF_TIMEOUT_S) as session:
                 self._node = session.node
+                session.waits_for_agent = self._is_once  # a scrape has no time to spare
                 try:
                     voters = answering_voters(session, deadline=Deadline(_VOTERS_TIMEOUT_S))
                 except TwoPolities as failure:  # this node's own cluster may still report its roles

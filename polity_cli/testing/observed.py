@@ -126,6 +126,7 @@ class _FakeBroadcaster:
         self.voter_list = blocks.voters.voter_list
         self.rollbacks = SimpleNamespace(found={})
         self.pace = RetryTiming
+        self.is_patient = False
         self.start = self.check_cluster_ids = self.allow_slow_agent = _ignore
         self._blocks = blocks
 

@@ -346,6 +346,7 @@ class DirectNetwork:
         """When the agent last replied or, if that was before the latest request, was first asked again."""
         self._deadline_s = -inf
         """The deadline of the current operation, if that may wait for a slow agent."""
+        self._is_large_cluster: bool | None = None
         self._link = link
         self._by_serf = by_serf
         self._requests: dict[int, _SentRequest] = {}
@@ -407,8 +408,16 @@ class DirectNetwork:
         """Whether the agent has not responded since the latest request, but has not timed out either."""
         return not self._has_agent_replied and self.expects_answers
 
+    def can_wait_for_agent(self) -> bool:
+        if self._by_serf.is_for_holder:
+            return False
+        # A waiter's sessions often need no member list, so the size is remembered.
+        if self.last_members or self._is_large_cluster is None:
+            self._is_large_cluster = is_large_cluster(self.last_members or self.members())
+        return self._is_large_cluster and self.connect_agent()
+
     def allow_slow_agent(self, deadline_s: float) -> None:
-        if not self._by_serf.is_for_holder and is_large_cluster(self.last_members):
+        if self.can_wait_for_agent():
             self._deadline_s = deadline_s
 
     @property

@@ -103,8 +103,11 @@ class Network(Protocol):
     def may_be_unsent(self) -> bool:
         """Whether a message may still be on this node, in which case missing replies prove nothing."""
 
+    def can_wait_for_agent(self) -> bool:
+        """Return whether a process that holds no role is using its agent in a large cluster."""
+
     def allow_slow_agent(self, deadline_s: float) -> None:
-        """Until `forget`, wait longer for a silent local agent if the latest `members` were many."""
+        """Until `forget`, wait longer for a silent local agent, if `can_wait_for_agent`."""
 
     def ask(self, message: Query, *, again: bool) -> None:
         """Send a message to all voters. `again` is True if it was sent before."""

@@ -79,6 +79,9 @@ class SerfNetwork:
         """The descriptor at which answers arrive."""
         return self._serf.fileno()
 
+    def can_wait_for_agent(self) -> bool:
+        return False
+
     def allow_slow_agent(self, deadline_s: float) -> None:
         """Do nothing, because queries do not pass through `polity agent`."""
 

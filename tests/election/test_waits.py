@@ -6,13 +6,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.api import Polity
 from polity_cli.cli.common.progress import ProgressLine
+from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.consensus import messages as m
 from polity_cli.election.request import ElectionRequest
 from polity_cli.library.election import elect_node
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
 from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.status.status import Status
 from polity_cli.system import waits
 from polity_cli.system.clock import Deadline
 from tests.cluster.commands import OK, ask, ok
@@ -47,6 +50,28 @@ def test_the_standby_of_a_service_does_not_wait_for_its_agent(three):
 
 def test_an_election_of_the_library_waits_for_its_agent(three):
     elect_node(three.session("n1"), ElectionRequest("job"), Deadline(15), take_over=False)
+    assert three.patient
+
+
+def test_the_library_waits_for_its_agent_to_read_a_role_but_not_to_release_it(three, monkeypatch):
+    three.session("n1").elect("job")
+    with Polity() as polity:
+        monkeypatch.setattr(Polity, "_client", three.client("n1"))
+        polity.run_recall_election("job").result()
+        assert not three.patient
+        polity.tenure("job")
+        assert three.patient
+
+
+@pytest.mark.parametrize("is_once", [True, False])
+def test_the_status_command_waits_for_its_agent_but_a_scrape_does_not(three, is_once):
+    Status(three.settings("n1"), is_once=is_once, client=three.client("n1")).read()
+    assert bool(three.patient) == is_once
+
+
+def test_a_maintenance_command_waits_for_its_agent(three):
+    invocation = Mock(client=lambda: three.client("n1"), interruption=None)
+    retry_loop_for(invocation).until(lambda session: session.tenure_of("job").holder)
     assert three.patient
 
 

@@ -7,9 +7,11 @@ from math import inf
 from textwrap import dedent
 from typing import ClassVar
 
+from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.election import take_over
-from polity_cli.operations import voter_list
+from polity_cli.operations import holder_notes, voter_list, waiters
+from polity_cli.run.waiting import seats
 from polity_cli.transport import direct, slow_agent
 from polity_cli.transport.direct import DirectNetwork
 from tests.checkers.operation import Violation
@@ -53,6 +55,26 @@ def a_command_ignores_its_agents_heartbeats(patch):
     patch.setattr(DirectNetwork, "_handle_notice", lambda *_: None)
 
 
+@bug(SlowAgents("SA1", scenarios.agents_are_slow_during_reads))
+def a_read_of_a_queue_does_not_wait_for_the_agent(patch):
+    patch.setattr(waiters, "is_patient", lambda _: False)
+
+
+@bug(SlowAgents("SA1", scenarios.agents_are_slow_during_reads))
+def a_waiter_has_no_time_for_its_slow_agent(patch):
+    patch.setattr(seats, "is_patient", lambda _: False)
+
+
+@bug(SlowAgents("SA2", scenarios.agents_hang_during_reads))
+def a_silent_agent_is_taken_for_old_voters(patch):
+    patch.setattr(queries, "wait_until_s", lambda *_: 0.0)
+
+
+@bug(SlowAgents("SA1", scenarios.a_loser_describes_the_holder))
+def every_loser_reads_the_start_time_through_serf(patch):
+    patch.setattr(holder_notes, "is_patient", lambda _: False)
+
+
 @bug(SlowAgents("SA1", scenarios.a_short_request_comes_first))
 def a_short_request_decides_that_the_agent_hangs(patch):
     _edit(patch, DirectNetwork, "ask", "(is_agent_hung or", "(self._is_agent_silent or")
@@ -85,7 +107,7 @@ def a_probe_waits_for_a_slow_agent(patch):
 
 @bug(SlowAgents("SA4", scenarios.others_do_not_wait))
 def a_holder_waits_for_its_slow_agent(patch):
-    _edit(patch, DirectNetwork, "allow_slow_agent", "self._by_serf.is_for_holder", "False")
+    _edit(patch, DirectNetwork, "can_wait_for_agent", "self._by_serf.is_for_holder", "False")
 
 
 @bug(SlowAgents("SA4", scenarios.others_do_not_wait))

@@ -28,7 +28,10 @@ from polity_cli.election.steps import run_election
 from polity_cli.election.take_over import TakeOver
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.membership.voters import answering_voters
+from polity_cli.operations.holder_notes import holder_note
 from polity_cli.operations.voter_list import roll_call
+from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.run.waiting.seats import Seats
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import AGENT_WAIT_LIMIT_S
 from polity_cli.voter import handler
@@ -184,6 +187,46 @@ def the_voters_are_slow_too(make):
     site.stall(SPARES, 9)
     leases = site.run(SPARES, lambda session: session.leases.latest(ROLE, deadline=Deadline(30)))
     require(len(leases) == len(SPARES), "SA1: a command has timed out")
+    site.check_queries("SA1", 0)
+
+
+def _read_queue_as_waiter(session):
+    seats = Seats(session, RunSpec(ROLE, CommandSpec(("true",)), wait=True))
+    seats.update(session, None, 15)
+    return seats.queue
+
+
+def _list_roles(session):
+    return session.list_holders(Deadline(15))
+
+
+def agents_are_slow_during_reads(make):
+    site = make()
+    for read in (_list_roles, _read_queue_as_waiter):
+        site.stall(SPARES, 4.5)
+        require(sum(map(bool, site.run(SPARES, read))) == len(SPARES), "SA1: a read has failed")
+        site.check_queries("SA1", 0)
+
+
+def agents_hang_during_reads(make):
+    site = make()
+    site.stall(SPARES)
+    for node, read in zip(SPARES, (_list_roles, _read_queue_as_waiter), strict=False):
+        require(any(site.run([node], read)), "SA2: the read has failed")
+        site.check_first_query("SA2", 5)
+
+
+def a_loser_describes_the_holder(make):
+    def command(session):
+        tenure = session.tenure_of(ROLE)
+        site.queries_s.clear()
+        session.reads_start_times = True
+        return holder_note(session, ROLE, tenure)
+
+    site = make()
+    require("since" in site.run([SPARE], command)[0], "SA1: the start time is missing")
+    site.stall([SPARE], 9)
+    site.run([SPARE], command)
     site.check_queries("SA1", 0)
 
 
@@ -361,6 +404,9 @@ def serf_is_busy_and_the_holder_is_dead(make):
 SCENARIOS = (
     all_agents_are_slow,
     the_voters_are_slow_too,
+    agents_are_slow_during_reads,
+    agents_hang_during_reads,
+    a_loser_describes_the_holder,
     a_short_request_comes_first,
     an_agent_hangs,
     all_agents_hang_and_the_holder_is_dead,

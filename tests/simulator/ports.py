@@ -64,6 +64,9 @@ class SimPort:
 
     assume_members = start_session
 
+    def can_wait_for_agent(self) -> bool:
+        return False
+
     def allow_slow_agent(self, deadline_s: float) -> None:
         pass
 

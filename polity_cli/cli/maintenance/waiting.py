@@ -1,9 +1,11 @@
 """Lets a maintenance command wait for other nodes."""
 
-from functools import partial
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.invocation import Invocation
+from polity_cli.client.session import Session
 from polity_cli.maintenance.retry_loop import RetryLoop
 
 
@@ -18,5 +20,12 @@ def retry_loop_for(invocation: Invocation) -> RetryLoop:
         terminal.say(f"polity: waiting: {text}")
 
     watch = progress if options.verbose else lambda event: None
-    open_session = partial(invocation.client().session, invocation.interruption, watch=watch)
+    client = invocation.client()
+
+    @contextmanager
+    def open_session() -> Iterator[Session]:
+        with client.session(invocation.interruption, watch=watch) as session:
+            session.waits_for_agent = True
+            yield session
+
     return RetryLoop(open_session, invocation.deadline, invocation.interruption, report, retry=options.wait)

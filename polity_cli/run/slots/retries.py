@@ -404,6 +404,7 @@ class Attempts:
             recognising_rescues(session, was_waiting=self._follower is not None),
             admitted(session, Caller.OTHER, spec.timeout_s),
         ):
+            session.waits_for_agent = True
             if self._follower is None:
                 self._role = session.name_of(spec.role, deadline=Deadline(spec.timeout_s))
                 self._follower = self._client.follow(session.node, [self._role], self._frontend.stop)

@@ -19,6 +19,7 @@ from math import inf
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
+from polity_cli.operations.direct_reads import is_patient
 from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.run.run_locks import has_runner
@@ -194,10 +195,14 @@ class Seats:
     def as_last_held(self) -> Seating:
         return Seating(self.spec.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
 
-    def update(self, session: Session, own: Place | None) -> None:
-        """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError."""
+    def update(self, session: Session, own: Place | None, timeout_s: float) -> None:
+        """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError.
+
+        A read that may wait for a slow agent gets the run's `timeout_s`, as an election does.
+        """
         if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
-            self._read(session, own, Deadline(QUERY_TIMEOUT_S))
+            limit_s = max(QUERY_TIMEOUT_S, timeout_s) if is_patient(session) else QUERY_TIMEOUT_S
+            self._read(session, own, Deadline(limit_s))
             self._read_s = monotonic()
             self.is_outdated = False
 

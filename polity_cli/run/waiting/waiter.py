@@ -291,7 +291,7 @@ class Waiter:
         """Refresh the hints and the queue position. Return False to go straight to an election instead."""
         try:
             if self._may_get_seat(seats):
-                seats.update(session, self._member.place)
+                seats.update(session, self._member.place, self.limit.limited(seats.spec.timeout_s))
         except NotFounded:
             return False
         except NoQuorum:
