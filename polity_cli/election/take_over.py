@@ -31,6 +31,7 @@ from polity_cli.hints import WAIT_LONGER
 from polity_cli.operations import own_voter, uses
 from polity_cli.operations.direct_reads import is_direct, read_directly
 from polity_cli.operations.drains import drained, is_drained
+from polity_cli.operations.holder_probe import probe_holder
 from polity_cli.operations.seats import split_seat
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.waits import waiting_for
@@ -180,24 +181,13 @@ class TakeOver:
         return self._recent_win(target.holder, deadline)
 
     def _holder_answers(self, target: _Incumbent, deadline: Deadline) -> bool:
-        """Return whether the holder answers a probe. Raises NoQuorum if Serf never has room for one.
-
-        A probe that the throttle has kept on this node is repeated, and one that it has delayed gets more
-        time. If probes bypassed the throttle, the candidates of a large cluster would flood Serf.
-        """
-        session = self._session
-        network = session.connections.network
-        while session.leases.ended(target.name, target.holder, deadline=deadline.within(ANSWER_S)) is None:
-            # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
-            if not getattr(network, "was_throttled", False):
-                return False
-            if network.has_queried:
-                return _answers_late(session, target.holder, deadline.within(ANSWER_S))
+        """Return whether the holder answers a probe. Raises NoQuorum if Serf never has room for one."""
+        while (answers := probe_holder(self._session, target.name, target.holder, deadline)) is None:
             self._gone_since_s(target, deadline)
             self._check_news(target, deadline)
             if deadline.left_s() < ANSWER_S:
                 raise _serf_overloaded(target.holder)
-        return True
+        return answers
 
     def _check_term(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
         """Raise _TermEnded unless a quorum still shows the old term."""
@@ -339,15 +329,6 @@ def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | 
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
     return NodeReport.of(answers[node]) if node in answers else None
-
-
-def _answers_late(session: Session, node: str, deadline: Deadline) -> bool:
-    """Keep listening for the answer to the session's latest request, and return whether `node` sends one."""
-    while deadline.left_s() and not session.stop.is_set():
-        received = session.voters.listen(deadline.at_s)
-        if received is not None and received.node == node:
-            return True
-    return False
 
 
 def _still_answers(node: str, down_s: float = 0.0) -> str:

@@ -10,7 +10,7 @@ from typing import ClassVar
 from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.election import take_over
-from polity_cli.operations import holder_notes, voter_list, waiters
+from polity_cli.operations import holder_notes, holder_probe, voter_list, waiters
 from polity_cli.run.waiting import seats
 from polity_cli.transport import direct, slow_agent
 from polity_cli.transport.direct import DirectNetwork
@@ -162,7 +162,7 @@ def an_unsent_probe_shows_that_the_holder_is_gone(patch):
 
 @bug(SlowAgents("SA9", scenarios.serf_is_busy_and_only_a_query_reaches_the_holder))
 def a_late_probe_shows_that_the_holder_is_gone(patch):
-    patch.setattr(take_over, "_answers_late", lambda *_: False)
+    patch.setattr(holder_probe, "_answers_late", lambda *_: False)
 
 
 @bug(SlowAgents("SA9", scenarios.serf_is_busy_and_the_holder_is_dead))
