@@ -126,10 +126,14 @@ def test_a_waiting_catch_up_is_not_notified_and_a_pause_cancels_it(site_of):
 
     wait_for(lambda: "plain did not run" in messages.read_text(), 180, "the other job's alert", seen=db1.log)
     assert "dump did not run" in db1.run("polity status").stdout
-    db1.do("polity pause unwanted; polity resume unwanted")
+    db1.do("polity pause unwanted --force; polity resume unwanted")  # --force, because it has never run
     (site.shared / "slow").unlink()
-    for host in (db1, db2):
-        wait_until_done(host, "dump", "unwanted")
+    holder = site[db1.do("polity who --quiet db").strip()]
+    wait_until_done(holder, "dump", "unwanted")
+    # The standby may learn of a short pause only when it could start the job.
+    standby = db2 if holder is db1 else db1
+    db1.do(f"polity transfer db --to {standby.name} --until-up")
+    wait_until_done(standby, "dump", "unwanted")
     assert runs.read_text().split()[::2] == ["dump"]
     assert "dump did not run" not in messages.read_text()
     assert "unwanted did not run" in db1.run("polity status").stdout
