@@ -11,8 +11,9 @@ from polity_cli.operations.drains import DrainWatch
 from polity_cli.operations.gate import Caller
 from polity_cli.run import held_role
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.held_role import HeldRole
 from polity_cli.run.lifecycle import Run
-from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.run.waiting import wait_limit
 from polity_cli.run.work import Ended, RunWork
 from polity_cli.system.clock import Deadline
@@ -129,3 +130,20 @@ def test_a_run_that_inherits_a_role_keeps_its_local_lock_until_it_is_closed(clus
             other.acquire()
     with new_run(cluster, work) as other:
         assert other.acquire().tenure.term == 3
+
+
+def test_a_job_that_is_abandoned_after_its_confirmation_leaves_the_slot_free(cluster, work):
+    with new_run(cluster, work, LOCK._replace(slot=Slot("7"))) as run:
+        assert run.acquire().tenure.has_had("7")
+        run.abandon()
+    assert not cluster.session("n2").tenure_of("job").has_had("7")
+
+
+@pytest.mark.parametrize(
+    ("options", "code"), [({}, None), ({"slot": Slot("7")}, 0), ({"wait": True, "takes_over": True}, 0)]
+)
+def test_only_a_job_or_a_service_records_its_exit_code(cluster, work, monkeypatch, options, code):
+    monkeypatch.setattr(HeldRole, "release", release := create_autospec(HeldRole.release))
+    with new_run(cluster, work, LOCK._replace(**options)) as run:
+        run.execute()
+    assert release.call_args.kwargs["exit_code"] == code
