@@ -62,6 +62,7 @@ class RunProgress:
         self.ended_up_to: Counter[str] = Counter()
         """For each seat, the term up to which no command is running on this node."""
         self.was_released = False
+        self._free_term: tuple[bytes, str, int] | None = None
 
     @property
     def held(self) -> HeldRole | None:
@@ -73,4 +74,14 @@ class RunProgress:
     def is_free(self) -> bool:
         """Whether the role is won and all earlier commands are known to have ended."""
         held = self.held
-        return held is not None and held.tenure.term <= self.ended_up_to[held.spec.role]
+        return held is not None and _term_of(held) == self._free_term
+
+    def note_free(self, held: HeldRole) -> None:
+        """Record that all earlier commands have ended, and that the one of this term has not started."""
+        self.ended_up_to[held.spec.role] = held.tenure.term
+        self._free_term = _term_of(held)
+
+
+def _term_of(held: HeldRole) -> tuple[bytes, str, int]:
+    """Identify a term. Its number alone repeats in other seats, and after a new bootstrap."""
+    return held.voter_list.polity, held.spec.role, held.tenure.term

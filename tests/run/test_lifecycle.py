@@ -20,9 +20,11 @@ from polity_cli.errors import (
 from polity_cli.operations.seats import seat_name
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
+from polity_cli.run.releasing import abandoned_roles
 from polity_cli.run.run_locks import lock_run
 from polity_cli.run.running_work import RunningWork
 from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
+from polity_cli.run.work import RunWork
 from polity_cli.system.clock import Deadline
 from tests.simulator.faults import Slow
 from tests.simulator.source import replace_source
@@ -181,6 +183,19 @@ def test_a_role_left_by_an_earlier_run_is_released_first(cluster):
     assert acquire(cluster).held.tenure.term == 3
     first = cluster.done[1]
     assert (first.order.purpose, first.order.term, first.timeout_s) == (Purpose.RECALL, 1, 15.0)
+
+
+def test_the_end_of_a_command_in_an_earlier_cluster_does_not_let_the_next_holder_start(cluster, monkeypatch):
+    """A run file can outlive its cluster, and the terms of the new one start again at 1."""
+    monkeypatch.setattr(abandoned_roles, "clear", lambda session, lock, deadline: 50)
+    after_a_run_on_n2(cluster, 30)
+    frontend = Frontend()
+    cluster.at(5, frontend.stop.set)
+    run = Run(JOB, RunWork(), cluster.client("n1"), frontend)
+    with closing(run), pytest.raises(PolityError, match="interrupted"):
+        run.execute()
+    vacancy = cluster.session("n3").tenure_of("job")
+    assert (vacancy.term, vacancy.released) == (4, False), "the command on n2 may still run"
 
 
 def test_a_standby_holds_the_role_under_the_spelling_that_it_won(cluster):

@@ -75,7 +75,7 @@ def _ask_voters(attempt: Attempt, permitted: Permitted) -> Free | Permitted:
     if left_s <= 0:
         why = _why_no_wait(held.tenure, wait)
         logger.debug("%s: not waiting for a previous holder in term %d, because %s", role, term, why)
-        run.progress.ended_up_to[role] = term  # this term's command has not started yet
+        run.progress.note_free(held)
         return Free(held, permitted.earlier_until_s)
     where = f" on {wait.node}" if wait.node else ""
     run.waiter.messages.report_once(
