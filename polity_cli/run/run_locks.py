@@ -125,12 +125,20 @@ class RunLock:
         return (self.fd,) if self.node_socket is None else (self.fd, self.node_socket)
 
     def write(self, role: str, term: int) -> None:
-        """Record that the role is held in this term; term 0 means that it may soon be held.
+        """Record that the role is held in this term; term 0 stands for any term.
 
         Only term 0 is synced to disk, which is enough to release the role after a crash. Raises
         BadConfiguration.
         """
         self._save(self._new_record(role, term), is_durable=not term)
+
+    def note_request(self, role: str) -> None:
+        """Record that the role may soon be held. Raises BadConfiguration.
+
+        The command has not started, so newer processes on its terminal must not count as its survivors.
+        """
+        invocation = self.invocation and RunInvocation(self.invocation.id, self.invocation.session)
+        self._save(self._new_record(role, 0)._replace(invocation=invocation), is_durable=True)
 
     def _new_record(self, role: str, term: int) -> RunRecord:
         return RunRecord(
