@@ -119,7 +119,7 @@ class HeldRole(NamedTuple):
         command has exited.
         """
         with suppress(BadConfiguration):  # the file then still has the term
-            self.lock.write(self.spec.role, 0)
+            self.lock.forget_term(self.spec.role)
 
     def release(
         self,

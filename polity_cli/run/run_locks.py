@@ -125,20 +125,20 @@ class RunLock:
         return (self.fd,) if self.node_socket is None else (self.fd, self.node_socket)
 
     def write(self, role: str, term: int) -> None:
-        """Record that the role is held in this term; term 0 stands for any term.
+        """Record that the role is held in this term; term 0 means that it may soon be held.
 
         Only term 0 is synced to disk, which is enough to release the role after a crash. Raises
         BadConfiguration.
         """
-        self._save(self._new_record(role, term), is_durable=not term)
+        record = self._new_record(role, term)
+        if not term and self.invocation:
+            # No command has started, so newer processes on the terminal must not count as its survivors.
+            record = record._replace(invocation=RunInvocation(self.invocation.id, self.invocation.session))
+        self._save(record, is_durable=not term)
 
-    def note_request(self, role: str) -> None:
-        """Record that the role may soon be held. Raises BadConfiguration.
-
-        The command has not started, so newer processes on its terminal must not count as its survivors.
-        """
-        invocation = self.invocation and RunInvocation(self.invocation.id, self.invocation.session)
-        self._save(self._new_record(role, 0)._replace(invocation=invocation), is_durable=True)
+    def forget_term(self, role: str) -> None:
+        """Record that the command may still be running, in any term. Raises BadConfiguration."""
+        self._save(self._new_record(role, 0), is_durable=True)
 
     def _new_record(self, role: str, term: int) -> RunRecord:
         return RunRecord(

@@ -137,9 +137,9 @@ def test_unrelated_processes_do_not_keep_the_role(run, monkeypatch):
         hidden = pid_in(run.folder / name)
     wait_for(lambda: run.search() == {hidden}, 20, "only root's new process in this session to count")
 
-    run.lock.note_request("job")
-    assert not run.search(), "the election was still open, so no command had started"
     run.lock.write("job", 0)
+    assert not run.search(), "the election was still open, so no command had started"
+    run.lock.forget_term("job")
     assert run.search() == {hidden}, "a command that could not be stopped is also recorded without its term"
 
     invocation = run.lock.invocation

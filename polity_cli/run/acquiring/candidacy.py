@@ -58,7 +58,7 @@ class Candidacy:
         self, session: Session, spec: RunSpec, lock: RunLock, deadline: Deadline
     ) -> Tenure | None:
         """Hold an election. Return the tenure that was won, or None if the caller should try again."""
-        lock.note_request(spec.role)
+        lock.write(spec.role, 0)  # the term is not known yet
         try:
             outcome, error = self._elect(session, spec, deadline)
         except NoQuorum:
@@ -126,7 +126,7 @@ class Candidacy:
         if has_other_local_run(session, spec.role, held, Deadline(spec.query_timeout_s)):
             raise _invisible_run_error(spec.role, session.node)
         self._frontend.before_own_term(session, spec.role, held)
-        lock.note_request(spec.role)
+        lock.write(spec.role, 0)
         outcome = session.transfer(
             spec.role,
             session.node,
@@ -185,7 +185,7 @@ class Candidacy:
 
     def _take_over(self, session: Session, spec: RunSpec, lock: RunLock, held: Tenure) -> Tenure | None:
         """Transfer the role to this node. Returns None if its term or its slot has changed meanwhile."""
-        lock.note_request(spec.role)
+        lock.write(spec.role, 0)
         outcome = session.transfer(
             spec.role,
             session.node,
