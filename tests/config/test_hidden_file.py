@@ -17,6 +17,7 @@ from polity_cli.errors import (
 )
 from polity_cli.hints import LOCATION_VARIABLES
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.run.waiting.wait_messages import WaitMessages
 from tests.support.commands import NO_AGENT
 
@@ -113,6 +114,6 @@ def test_a_waiting_run_warns_of_the_file_but_not_of_a_note_about_the_holder(writ
     taken = RoleTaken("n2 holds web")
     taken.add_note("n2 has held web since noon")
     for error in SerfAuthError("refused"), taken:
-        WaitMessages(frontend).report_cause(Mock(["role", "work"]), error)
+        WaitMessages(frontend).report_cause(RunSpec("web", CommandSpec(("true",)), Bounds()), error)
     first, second = (call.kwargs["hint"] for call in frontend.report.call_args_list)
     assert (str(own) in first, second) == (True, "")
