@@ -101,6 +101,23 @@ def test_a_rescue_is_refused_while_permanent_voters_have_a_quorum(
 
 
 @pytest.mark.release
+def test_the_manual_s_steps_for_permanent_voters_work_right_after_the_loss(cluster: ClusterFactory) -> None:
+    nodes = bootstrapped(cluster(5, voters="agent"))
+    n1, n2, *lost = nodes.nodes
+    ok(ask(lost[0], "elect", "primary"))
+    wait_until_all_know(nodes, "primary", 1)
+    for node in lost:
+        node.kill()
+    ok(ask(n2, "voters", "rescue", "--show"))
+    rescued = ok(ask(n1, "voters", "rescue", SURE)).data
+    ok(ask(n2, "dissolve", "--yes"))
+    ok(ask(n1, "voters", "sync", "--wait"))
+    (step,) = rescued["pending"]
+    ok(ask(n1, *step["command"].split()[1:]))
+    assert ok(ask(n2, "elect", "primary", "--wait")).data["term"] > TERM_JUMP
+
+
+@pytest.mark.release
 def test_after_a_rescue_other_survivors_can_join(cluster: ClusterFactory) -> None:
     nodes = bootstrapped(cluster(5, voters="agent"))
     n1, n2, n3, n4, n5 = nodes.nodes
