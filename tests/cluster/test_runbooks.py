@@ -414,7 +414,8 @@ def test_ansible_waits_for_a_confirmation(start, tmp_path, tool, pipe):
     playbook = tmp_path / "drop.yml"
     tasks = f"[pause: {{prompt: Proceed}}, raw: touch {tmp_path}/dropped]"
     playbook.write_text(f"- {{hosts: localhost, gather_facts: false, tasks: {tasks}}}")
-    ansible = f"LC_ALL=C.UTF-8 ANSIBLE_HOME={tmp_path} {shlex.quote(sys.executable)} -m ansible playbook"
+    # Without -u, the prompt would stay in Python's buffer when the output is a pipe.
+    ansible = f"LC_ALL=C.UTF-8 ANSIBLE_HOME={tmp_path} {shlex.quote(sys.executable)} -u -m ansible playbook"
     runbook = start(LINES[tool] + pipe, f"{ansible} -i localhost, -c local {playbook}")
     runbook.terminal.see("Proceed")
     assert not (tmp_path / "dropped").exists()
