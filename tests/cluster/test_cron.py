@@ -188,4 +188,9 @@ def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(cluster, tmp_path)
             "NOW": str(1_800_000_000 + after_s),
         }
         done = subprocess.run(["sh", "-c", recipe], env=env, capture_output=True, text=True, timeout=60)
-        assert (done.returncode, done.stdout, done.stderr) == (OK, output, "")
+        assert (done.returncode, done.stdout) == (OK, output)
+        if (interval_s, after_s) == (3600, 400):  # the guide announces this message after N is raised
+            (line,) = done.stderr.splitlines()
+            assert "sorts too early" in line
+        else:
+            assert done.stderr == ""
