@@ -380,10 +380,11 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
             run.kill()
             with running(n1, "job", *TIGHT, "--", *starts(second), user=AS_NOBODY) as other:
                 code, _, err = end(other)
-            assert (code, "the command starts once the previous one on n1 has stopped" in err) == (
-                OK,
-                True,
-            ), err
+            if tty:  # the terminal's session shows that root's processes are still there
+                assert (code, f"process {pid}," in err, second.exists()) == (NO, True, False), err
+            else:
+                assert code == OK, err
+                assert "the command starts once the previous one on n1 has stopped" in err
         finally:
             os.kill(pid, signal.SIGKILL)
 
