@@ -6,17 +6,18 @@ example because it votes through a hook, keeping its lease for the same period i
 
 from collections.abc import Collection
 from contextlib import suppress
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 from math import inf
 
 from polity_cli.client.session import Session
+from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VACANT, Tenure
 from polity_cli.errors import BadInput, StillWorking
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.maintenance.move import move_service
 from polity_cli.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
 from polity_cli.operations.ping import is_unreachable
-from polity_cli.run.reasons import ending_of
+from polity_cli.run.reasons import LEFT_HELD, ending_of, is_requested_move
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.view.objections import objections
@@ -163,12 +164,12 @@ class TargetStartup:
         return service_progress
 
     def _read_failed_starts(self, session: Session, tenure: Tenure) -> list[tuple[str, str]]:
-        """Read the failed starts from the role's log. A manual recall or another drain is not a failure."""
+        """Read the failed starts from the role's log."""
         log = session.tenures(self.seat, current=tenure, deadline=operation_deadline())
         failed_starts = [
             (run.holder, end.reason)
-            for end, run in pairwise(log)
-            if run.holder and run.term > self.after_term and not ending_of(end.reason).is_withdrawn
+            for (end, run), before in zip_longest(pairwise(log), log[2:])
+            if run.holder and run.term > self.after_term and _is_failed_start(before, run, end)
         ]
         causes = {node: self._reported_failure(session, node) for node in dict(failed_starts)}
         return [(node, causes[node] or reason) for node, reason in failed_starts]
@@ -177,6 +178,13 @@ class TargetStartup:
         """Return the full cause of a node's failed start, which the log truncates."""
         view = read_view(session, [self.seat], depth=Depth.PROGRESS, target=node, registers={})
         return max((work.failure for work in view.work(self.seat).get(node, ())), default="")
+
+
+def _is_failed_start(before: HistoryEntry | None, run: HistoryEntry, end: HistoryEntry) -> bool:
+    """Return whether the term `run` ended in a failure. A manual recall or another drain is not one."""
+    if end.reason == LEFT_HELD and is_requested_move(run, before):
+        return False  # after a boot, version 0.9.0 releases a moved role before it has started anything
+    return not ending_of(end.reason).is_withdrawn
 
 
 class MoveBack:

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 from contextlib import closing, nullcontext
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -14,6 +15,7 @@ from polity_cli.consensus.operation import Outcome, Verdict
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import NoQuorum
 from polity_cli.run import run_locks
+from polity_cli.run.reasons import lease_over
 from polity_cli.run.releasing import abandoned_roles
 from polity_cli.run.releasing.abandoned_roles import AbandonedRoles, clear, release_abandoned
 from polity_cli.run.releasing.survivors import kill_survivors
@@ -54,11 +56,42 @@ def test_a_leftover_role_is_released_even_if_a_foreign_cluster_has_joined(simula
     cluster.bootstrap_another("n4")
     release_abandoned(session, cluster.settings("n1"))
     recalls = {done.order.role: done.order for done in cluster.done[2:]}
-    assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": None}
+    assert {role: order.term for role, order in recalls.items()} == {"known": 1, "not known yet": 1}
     for order in recalls.values():  # not released, because processes of the command may still run
         assert (order.final, order.released, order.reason) == (True, False, "left held by an earlier run")
     assert not session.voters.ignores_other_clusters
     assert len(caplog.messages) == 2
+    assert list(run_locks.orphans(*place)) == []
+
+
+def _move(session, **options):
+    session.transfer("job", "n1", anew=True, leased=True, **options)
+
+
+def _regain_while_pinned(session):
+    _move(session, reason="its work is pinned here")
+    session.leases.renew("job", 3, 60, deadline=Deadline(5.0))
+
+
+@pytest.mark.parametrize(
+    ("previous", "give", "stays"),
+    [
+        pytest.param("n2", partial(_move, reason="rebalance"), True, id="moved"),
+        pytest.param("n2", partial(_move, reason=lease_over("n2")), False, id="taken over"),
+        pytest.param("n2", _move, False, id="reason lost"),
+        pytest.param("n2", _regain_while_pinned, False, id="regained"),
+        pytest.param("n1", partial(_move, reason="nightly"), False, id="own term"),
+    ],
+)
+def test_a_file_without_a_term_releases_only_what_a_run_may_have_won(simulated, previous, give, stays):
+    cluster = simulated(3)
+    cluster.session(previous).elect("job", leased=True)
+    session, place = cluster.session("n1"), (cluster.folder, "polity", "n1")
+    with closing(run_locks.lock_run(*place, "job", agent=cluster.folder)) as lock:
+        lock.forget_term("job")
+    give(session)
+    release_abandoned(session, cluster.settings("n1"))
+    assert session.who("job").tenure.holder == ("n1" if stays else None)
     assert list(run_locks.orphans(*place)) == []
 
 

@@ -10,7 +10,9 @@ from polity_cli.client.client import Client
 from polity_cli.client.session import Session
 from polity_cli.config.settings import Settings
 from polity_cli.consensus.operation import Verdict
+from polity_cli.consensus.tenure import Tenure
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
+from polity_cli.run.given_roles import was_given
 from polity_cli.run.held_role import check_released
 from polity_cli.run.reasons import LEFT_HELD, ended_with
 from polity_cli.run.releasing.survivors import kill_survivors
@@ -211,7 +213,7 @@ def _is_ended_block(session: Session, record: RunRecord, deadline: Deadline) -> 
 
 
 def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
-    """Recall the role if this node holds it in the record's term (0 means any). Return whether it did.
+    """Recall the role if this node holds it because of the recorded run. Return whether it did.
 
     The recall is final, so that a pending election cannot win the role later, when nothing would release it.
     """
@@ -227,10 +229,20 @@ def _recall(session: Session, record: RunRecord, deadline: Deadline) -> bool:
         exit_code=record.exit_code,
         reason=LEFT_HELD if record.exit_code is None else ended_with(record.exit_code),
     )
-    outcome = recall(term=record.term or None, released=released)
+    outcome = recall(term=record.term, released=released)  # term 0 recalls nothing, but is just as final
     current = outcome.tenure
-    if current is not None and current.holder == session.node and current.is_rescued_from(record.term):
-        # It does not count as released, because the lost voters may have known a later holder.
+    if current is not None and _is_left_by_run(session, record, current, deadline):
+        # It does not count as released: its command may still run, or lost voters knew a later holder.
         outcome = recall(term=current.term)
     check_released(session, record.role, outcome)
     return outcome.verdict is Verdict.RECALLED
+
+
+def _is_left_by_run(session: Session, record: RunRecord, current: Tenure, deadline: Deadline) -> bool:
+    """Return whether `current` belongs to the recorded run, although the record does not have its term."""
+    if current.holder != session.node:
+        return False
+    if record.term:
+        return current.is_rescued_from(record.term)
+    # The record may date from before a boot, and the role may have been moved here since.
+    return not was_given(session, record.role, current, deadline)

@@ -14,8 +14,9 @@ from polity_cli.operations.seats import seat_names
 from polity_cli.operations.waiters import has_local_queues, queue_of
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
+from polity_cli.run.given_roles import was_given
 from polity_cli.run.handover import has_other_local_run
-from polity_cli.run.reasons import DRAINED, is_requested_move
+from polity_cli.run.reasons import DRAINED
 from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.run.waiting.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.run.waiting.seats import LONGEST_SLEEP_S
@@ -145,10 +146,6 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
     was_held_by_run = tenure.after[ID_BYTES:].startswith(LEASED)
     if not (needs_run or was_held_by_run):
         return None
-    if has_other_local_run(session, seat, tenure, deadline):
-        return None
     if tenure.is_leased:  # Another run on this node may have won it, and still be waiting for its lease.
-        log = session.tenures(seat, current=tenure, limit=2, deadline=deadline)
-        if len(log) < 2 or not is_requested_move(log[0], log[1]):
-            return None
-    return tenure
+        return tenure if was_given(session, seat, tenure, deadline) else None
+    return None if has_other_local_run(session, seat, tenure, deadline) else tenure

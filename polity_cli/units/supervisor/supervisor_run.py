@@ -1,11 +1,10 @@
 """Adapts `Run` for a supervisor, covering one cycle of waiting for the role, holding it and releasing it."""
 
-from contextlib import suppress
 from logging import INFO, WARNING
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.tenure import Tenure
-from polity_cli.errors import NotFounded, PolityError
+from polity_cli.errors import PolityError
 from polity_cli.run import disk_pins
 from polity_cli.run.frontend import Frontend
 from polity_cli.run.lifecycle import Run
@@ -13,7 +12,6 @@ from polity_cli.run.reporter import Reporter
 from polity_cli.run.spec import RunSpec
 from polity_cli.run.stages import Confirmed
 from polity_cli.run.work import RunWork
-from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.units.supervisor.node import NodeParts
@@ -46,17 +44,7 @@ class ServiceRun(Frontend, RunWork):
         return held
 
     def check_may_request(self, session: Session, spec: RunSpec) -> None:
-        """Check that this node may request the role, and accept a pending disk pin immediately.
-
-        Otherwise the node would release the role after an election with an unknown outcome.
-        """
         self._lock_manager.check_may_request(session, spec.role)
-        if not session.has_agent:  # hook nodes get no disk pins, and their queries are slow
-            return
-        with suppress(NotFounded):
-            role = session.tenure_of(spec.role, deadline=Deadline(spec.query_timeout_s))
-            if role.holder == session.node:
-                self.before_own_term(session, spec.role, role)
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         if disk_pins.is_request(given):

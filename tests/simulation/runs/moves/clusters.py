@@ -108,6 +108,9 @@ class MoveSimulation(Simulation):
             raise Violation(f"C3: without a fault, the service ends up on {self.serving_nodes()[0]}")
 
     def _act(self, action):
+        if isinstance(action, float):
+            self.wait(action)
+            return 0
         if isinstance(action, Incident):
             self._apply_incident(action)
             return 0

@@ -27,7 +27,8 @@ class Scenario(NamedTuple):
     """An action is a command line for `node`, or an incident for a command that needs a real systemd."""
 
     action: str | Incident
-    before: tuple[str | Incident, ...] = ()
+    before: tuple[str | Incident | float, ...] = ()
+    """The preceding actions, and any seconds to wait between them."""
     node: str = "n2"
     exit_code: int = 0
     ends_on: tuple[str, ...] = NODES
