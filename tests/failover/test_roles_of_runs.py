@@ -1,9 +1,12 @@
 """A role table that has only `polity run` settings, on a node without a `polity run` process."""
 
+from contextlib import nullcontext
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.client.client import Client
 from polity_cli.config import installed
 from polity_cli.config.failover import failover_policies
 from polity_cli.consensus.history import ELECTED_BY_AGENT
@@ -14,6 +17,7 @@ from polity_cli.operations import uses
 from polity_cli.run.spec import RunSpec, ServiceSpec
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.units.setup.agent_holder import wait_for_release
 from polity_cli.units.supervisor import adoption
 from tests.failover.managing import give, manage
@@ -163,6 +167,21 @@ def test_only_a_role_that_an_agent_took_is_no_obstacle_to_an_adoption(with_job):
     give(cluster, None)
     assert manage(cluster, may_be_for_runs=True).actions == ["elect n2"]
     assert adoption.Adoption(SPEC).obstacle(cluster.session("n1")) == ""
+
+
+@pytest.mark.parametrize(
+    ("reason", "seats", "holder"), [(ELECTED_BY_AGENT, 1, "n1"), (ELECTED_BY_AGENT, 2, "n2"), ("", 1, "n2")]
+)
+def test_an_adoption_takes_a_role_only_from_an_agent_and_only_if_it_must(with_job, reason, seats, holder):
+    cluster = with_job(holder=None)
+    cluster.session("n2").elect("job", reason=reason)
+    session = cluster.session("n1")
+    client = Mock(spec=Client)
+    client.session.return_value = nullcontext(session)
+    attempt = adoption.Adoption(SPEC._replace(seats=seats))
+    for _ in range(2):
+        attempt.check(client, Stop())
+    assert session.who("job").tenure.holder == holder
 
 
 def test_a_refused_adoption_leaves_the_role_as_it_was_and_can_be_repeated(with_job):

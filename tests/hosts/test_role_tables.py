@@ -1,6 +1,7 @@
 """A [roles.NAME] table without `candidate = false`, next to real jobs and services."""
 
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -41,6 +42,25 @@ def test_a_service_is_adopted_although_an_agent_has_its_role(site):
     await_holder(db2, "web")
     assert answer(db1, "service add web --timeout 40")["outcome"] == "running"
     assert pid(db1, "web") == process
+
+
+def test_a_service_is_adopted_although_an_agent_wins_its_role_after_the_check(site):
+    db1, db2, _ = site.hosts
+    process = start_unmanaged(site, "wiki")
+    barrier = "touch /run/shared/checked; until test -e /run/shared/won; do sleep 0.1; done"
+    db1.install(
+        f"{UNITS}/polity-service@wiki.service.d/race.conf", f"[Service]\nExecStartPre=sh -c '{barrier}'\n"
+    )
+    with ThreadPoolExecutor() as pool:
+        added = pool.submit(db1.do, "polity service add wiki --timeout 60", timeout_s=120)
+        try:
+            wait_for((site.shared / "checked").exists, 60, "the supervisor's start")
+            add_table(db2, "wiki", "candidate = true")
+            await_holder(db2, "wiki")
+        finally:
+            (site.shared / "won").touch()
+    assert added.result() == "db1 holds wiki, and runs wiki.service\n"
+    assert pid(db1, "wiki") == process
 
 
 @pytest.mark.parametrize(

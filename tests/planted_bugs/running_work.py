@@ -23,7 +23,7 @@ from tests.planted_bugs.checks import ManagedRuns
 from tests.planted_bugs.decisions import alter_decisions, with_timers
 from tests.planted_bugs.registry import bug
 from tests.simulation.runs.managed.deeds import Removal
-from tests.simulation.runs.managed_services import Care, Mistake, Repair, Script
+from tests.simulation.runs.managed_services import Care, Mistake, Repair, Script, Table
 from tests.simulation.runs.plan import Incident, Kind
 
 PIN = Incident(5.0, "n0", Care.PIN)
@@ -84,6 +84,11 @@ def a_supervisor_adopts_after_a_crash(patch):
 def an_adoption_waits_for_another_node(patch):
     patch.setattr(Adoption, "obstacle", lambda *_: "")
     patch.setattr(Adoption, "has_run_alone", lambda *_: True)
+
+
+@bug(_finds("G5", Incident(0.2, "n2", Table.ELECT), Incident(15.0, "n0", Care.RELOAD, ("10",)), adopter="n0"))
+def an_adoption_waits_for_an_agent_that_keeps_the_role(patch):
+    patch.setattr(Adoption, "_take_from_agent", lambda *_: None)
 
 
 @bug(_finds("G1", PIN, _cut(9.0)))

@@ -33,6 +33,7 @@ LIMIT_S = 30.0
 
 Until then the resources keep running without a lease.
 """
+_MOVE_REASON = "`polity service add` adopts the service"
 
 
 class Adoption:
@@ -62,6 +63,8 @@ class Adoption:
             try:
                 with client.session(stop, QUERY_TIMEOUT_S) as session:
                     why = self.obstacle(session)
+                    if self._facts.is_checked and not why:
+                        self._take_from_agent(session)
                 break
             except PolityError as error:
                 why = str(error)
@@ -85,6 +88,27 @@ class Adoption:
         # An election takes one term, and a transfer two.
         return lock.tenure.term <= seen.term + (1 if seen.is_vacant else 2)
 
+    def _take_from_agent(self, session: Session) -> None:
+        """Move the role here if an agent has won it, and no other seat is available. Raises PolityError.
+
+        `polity service add` has waited until no agent held the role, so this one has only won a race with the
+        supervisor. A hook or an explicit candidate would keep the role, and the service would be stopped.
+        """
+        seats = seat_names(session, self._spec.role, self._spec.seats, _query_deadline())
+        tenures = [session.tenure_of(seat, deadline=_query_deadline()) for seat in seats]
+        if any(tenure.holder in (None, session.node) for tenure in tenures):
+            return
+        role, held = seats[0], tenures[0]
+        if was_won_by_failover(session, role, held, _query_deadline()):
+            session.transfer(
+                role,
+                session.node,
+                term=held.term,
+                leased=True,
+                reason=_MOVE_REASON,
+                deadline=_query_deadline(),
+            )
+
     def _obstacle_of(self, session: Session, seat: str) -> str:
         for name in (seat, lock_of(seat)):
             tenure = session.tenure_of(name, deadline=_query_deadline())
@@ -92,7 +116,7 @@ class Adoption:
                 return f"{seat} is paused"
             if tenure.holder not in (None, session.node):
                 if name == seat and was_won_by_failover(session, seat, tenure, _query_deadline()):
-                    continue  # that agent runs nothing, and releases a role that is recorded as a service
+                    continue  # that agent runs nothing, and either releases the role or loses it in `check`
                 return f"{tenure.holder} holds {seat}"
             active_node = node_with_work(session, name, tenure, _query_deadline())
             if active_node not in (None, session.node):

@@ -25,6 +25,7 @@ from random import Random
 from signal import SIGKILL, SIGTERM
 from typing import NamedTuple
 
+from polity_cli.consensus.history import ELECTED_BY_AGENT
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import PolityError
 from polity_cli.maintenance.pause import Pause, resume
@@ -89,7 +90,13 @@ class Care(Enum):
     REFENCE = "its supervisor gets a line with this fence"
 
 
-HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD, Change.BROKEN)
+class Table(Enum):
+    """What a [roles.NAME] table makes an agent do, which is no reason to stop a service."""
+
+    ELECT = "its agent wins the vacant role, and keeps it"
+
+
+HARMLESS = (*Care, *Table, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD, Change.BROKEN)
 """A schedule of these alone has no fault."""
 
 
@@ -276,6 +283,8 @@ class ServiceSimulation(Simulation):
                 self._ask(other, self._unblock)
             case Act.MEDDLE:
                 self._ask(other, lambda session: session.recall(lock_of(ROLE)))
+            case Table.ELECT:
+                self._ask(node, lambda session: session.elect(ROLE, reason=ELECTED_BY_AGENT))
             case Mistake.UNBLOCK:
                 self._ask(other, self._unblock_blindly)
             case Mistake.START_CONTAINER:

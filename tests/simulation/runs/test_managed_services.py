@@ -5,7 +5,16 @@ import pytest
 from polity_cli.system.log import logger
 from tests.simulation.runs.managed.deeds import Change, Deed, Removal
 from tests.simulation.runs.managed.units import REQUIRED, Habits
-from tests.simulation.runs.managed_services import Act, Care, Script, draw, draw_care, draw_change, play
+from tests.simulation.runs.managed_services import (
+    Act,
+    Care,
+    Script,
+    Table,
+    draw,
+    draw_care,
+    draw_change,
+    play,
+)
 from tests.simulation.runs.plan import Incident, Kind
 from tests.simulation.runs.resource_schedules import draw_backups, draw_disk_jobs, draw_resources
 
@@ -135,6 +144,14 @@ def test_a_pinned_service_survives_quorum_loss_a_reload_and_a_moved_role_and_is_
     done = play(Script(incidents, adopter="n0"))
     assert (done.pins, done.replacements, done.resets) == (1, 1, ["n0"])
     assert [(node, at_s > 55.0) for node, at_s in done.starts] == [("n1", True)]
+
+
+@pytest.mark.parametrize("has_agents", [True, False])
+@pytest.mark.parametrize("at_s", [0.2, 0.5, 0.52])
+def test_an_adoption_survives_an_agent_that_wins_the_role_first(at_s, has_agents):
+    incidents = Incident(at_s, "n2", Table.ELECT), Incident(15.0, "n0", Care.RELOAD, ("10",))
+    done = play(Script(incidents, adopter="n0", has_direct_way=has_agents))
+    assert (done.starts, done.stops, done.replacements) == ([], [], 1)
 
 
 @pytest.mark.parametrize("nodes", [("n0", "n1"), ("n1", "n0")])
