@@ -75,12 +75,14 @@ class FakeCluster(Cluster):
 def _redirected(polity: Polity, backend: Backend) -> Iterator[None]:
     earlier_standbys = set(polity._standbys)
     original, polity._backend = polity._backend, backend
+    vars(polity).pop("node", None)  # the cached name belongs to the other backend
     try:
         yield
     finally:
         # Their next attempt would otherwise acquire the real role.
         close_all(set(polity._standbys) - earlier_standbys)
         polity._backend = original
+        vars(polity).pop("node", None)
         if polity._closed.is_set():
             original.client.close()
 

@@ -32,6 +32,14 @@ def test_a_decorated_function_uses_each_fake_and_then_the_real_cluster_again(pol
         report()
 
 
+def test_the_node_name_is_that_of_the_cluster_in_use(polity):
+    vars(polity)["node"] = "web1"  # as if the program had read it from Serf
+    with FakeCluster():
+        assert polity.node == "n1"
+    with pytest.raises(SerfUnreachable):
+        _ = polity.node
+
+
 def test_an_async_function_uses_the_fake(polity):
     @polity.hold("report", wait=False)
     async def report():
