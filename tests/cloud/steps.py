@@ -58,6 +58,10 @@ def single(group):
     run_job(group, JOBS[0], fails=True)
     group.launch(group.rng.randint(1, 2))
     group.settle()
+    # Two instances never become ready, so give the agents time to add the second voter by mistake.
+    for attempt in group.attempts("F4: the voter list does not settle"):
+        if len(group.voters()) == len(group.members) or attempt.waited_s > 15:
+            break
     scale_to_one(group)
 
 
