@@ -3,6 +3,7 @@
 import pytest
 
 from tests.hosts.hosts import wait_for
+from tests.samples.evidence import RESCUE, check_evidence_rules
 from tests.samples.groups import LIMIT_S, ask, at_once, wait_for_voters
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -81,3 +82,6 @@ def test_a_rolling_rename_keeps_the_cluster(hosts):
 
         wait_for(is_replaced, LIMIT_S, f"the new name of {host.name} to get its vote")
     assert ask(hosts[0], "who primary")["holder"] == "db1"
+    hosts[0].do("mkdir /run/former; cp /var/lib/polity/polity@db1.ledger* /run/former")
+    assert "still has a quorum" in hosts[0].run(f"{RESCUE} --state-dir /run/former").stderr
+    check_evidence_rules(hosts[0].do, hosts[1].do)

@@ -6,8 +6,10 @@ lengthens the timeouts and selects Serf's WAN profile.
 """
 
 import json
+import shlex
 import shutil
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -21,6 +23,7 @@ from tests.hosts.package import run
 from tests.machines import image
 from tests.machines.site import WAIT_LIMIT_S, Site, until
 from tests.netns.namespace import ENV, obstacle
+from tests.samples.evidence import check_evidence_rules
 from tests.support.needs import demand
 
 pytestmark = [pytest.mark.release, pytest.mark.alone, pytest.mark.timeout(3600)]
@@ -129,6 +132,9 @@ def test_a_group_elects_scales_and_outlives_its_holder(request, place, base_imag
     def ask(node, words):
         return json.loads(machine.do(f"docker exec {node} polity {words} --json 2>/dev/null || true"))
 
+    def run_in(node, script):
+        return machine.do(f"docker exec {node} sh -ec {shlex.quote(script)}")
+
     def voters_of(node):
         answer = ask(node, "voters --timeout 60")
         return {voter["node"] for voter in answer.get("voters", ()) if voter["enrolled"]}
@@ -166,5 +172,7 @@ def test_a_group_elects_scales_and_outlives_its_holder(request, place, base_imag
         assert machine.do(f"docker wait {holder}") == "0\n"
         assert elect(survivors) == (survivors[0], 3)
         assert voters_of(others[0]) == set(survivors)
+        if place == "namespaces":  # these checks have timeouts for real hardware
+            check_evidence_rules(partial(run_in, survivors[1]), partial(run_in, survivors[2]))
     finally:
         print(machine.do("for id in $(docker ps -aq); do docker logs $id 2>&1 | grep -v INFO || true; done"))
