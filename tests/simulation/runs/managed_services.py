@@ -96,7 +96,7 @@ class Table(Enum):
     ELECT = "its agent wins the vacant role, and keeps it"
 
 
-HARMLESS = (*Care, *Table, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD, Change.BROKEN)
+HARMLESS = (*Care, Deed.START, Deed.RESTART, Deed.APPEND, Backup.COLD, Change.BROKEN)
 """A schedule of these alone has no fault."""
 
 
@@ -183,7 +183,7 @@ class ServiceSimulation(Simulation):
 
     def on_stop(self, machine):
         self.stops.append(machine.node)
-        has_fault = not all(incident.kind in HARMLESS for incident in self.script.incidents)
+        has_fault = not all(incident.kind in (*HARMLESS, *Table) for incident in self.script.incidents)
         is_second_copy = machine.node == self._unmanaged and bool(self.starts)
         if not (has_fault or is_second_copy) and len(self.stops) > self._allowed_stops:
             self.accuse(f"G5: the work stops on {machine.node}, although nobody has asked for that")
