@@ -141,8 +141,10 @@ def gone_word(tenure: Tenure, members: Collection[Node]) -> str:
 
 
 def recall_command(role: str, tenure: Tenure) -> str:
-    """Return the command that recalls a role only from this holder in this term."""
+    """Return the command that takes a role from this holder, normally a recall of only this term."""
     assert tenure.holder is not None
+    if tenure.is_pinned:  # the request for a disk pin may have replaced a pause, which a recall would lose
+        return f"polity unpin {shell_word(role)}"
     return f"polity recall {shell_option('--holder', tenure.holder)} --term {tenure.term} {shell_word(role)}"
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from polity_cli.client.explain import recall_command
+from polity_cli.run import disk_pins
 from polity_cli.status.idle import IdleCause
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.service_hints import how_to_start
@@ -39,6 +40,8 @@ def _suspended_problem(role: str, seat: SeatFacts, level: Level) -> Problem:
 
 def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
     why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
+    if disk_pins.is_request(seat.tenure):
+        why = "`polity pin` did not finish"
     hint = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
     if not seat.gone:
         node = seat.tenure.holder

@@ -81,6 +81,7 @@ SCENARIOS = {
     "pin": Scenario(PIN, ends_on=_HOLDER),
     "pin-all": Scenario(PIN_ALL, node="n0", ends_on=_HOLDER),
     "pin-paused": Scenario(PIN_DISK, before=(PAUSE,)),
+    "pin-paused-on-target": Scenario(PIN_DISK, before=(PAUSE,), node="n1"),
     "pin-failing": Scenario(PIN_DISK, before=(CRASH,), node="n1", broken=NODES, ends_on=_TARGET),
     "unpin": Scenario(UNPIN, before=(PIN,), ends_on=_HOLDER),
     "unpin-paused": Scenario(UNPIN, before=(PAUSE, PIN_DISK)),

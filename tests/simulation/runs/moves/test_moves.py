@@ -7,6 +7,7 @@ from polity_cli.consensus.tenure import PAUSED
 from polity_cli.maintenance import pin, pin_cases
 from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.run import takeover
+from polity_cli.status import holder_problems
 from tests.checkers.operation import Violation
 from tests.simulation.runs.moves.clusters import Outage, play
 from tests.simulation.runs.moves.scenarios import SCENARIOS
@@ -18,6 +19,7 @@ pytestmark = pytest.mark.slow
 _VARIANTS = {
     *("transfer-no-fence", "transfer-to-broken", "transfer-to-drained", "drain-force", "drain-rolled-back"),
     *("drain-run", "pin-all", "pin-paused", "unpin-paused", "unpin-failing", "supervisor-stop"),
+    "pin-paused-on-target",
 }
 """These scenarios are left to the full sweep, to save time in CI."""
 
@@ -26,6 +28,13 @@ def _target_dies_at_last_write(name, steps):
     """Returns the outage that most easily strands a service: the role goes to a node that has just died."""
     writes = [number for number, step in enumerate(steps) if step.is_command_write]
     return Outage(max(writes, default=0), SCENARIOS[name].ends_on[0])
+
+
+def _target_dies_at_request(name):
+    """Returns the outage that leaves only the request for a disk pin, the first write to the role."""
+    steps = play(SCENARIOS[name]).counter.steps
+    writes = (n for n, step in enumerate(steps) if step.is_command_write and step.text.endswith(" leader"))
+    return Outage(next(writes), "n1")
 
 
 @pytest.mark.parametrize("name", [name for name in SCENARIOS if name not in _VARIANTS])
@@ -102,3 +111,17 @@ def test_a_drain_also_waits_for_a_service_that_a_reboot_has_moved(monkeypatch):
     monkeypatch.setattr(MovedServices, "_should_be_up", lambda *_: False)
     (found,) = violations("drain-rolled-back", reboot)
     assert "has succeeded, but the service is down" in found
+
+
+@pytest.mark.parametrize("name", ["pin-failing", "pin-paused-on-target"])
+def test_status_leads_out_of_a_pin_whose_node_died_before_it_was_confirmed(name):
+    simulation = play(SCENARIOS[name], _target_dies_at_request(name))
+    assert simulation.commands[-1].exit_code == 0
+    assert ["unpin", "leader"] in [command.words for command in simulation.commands]
+
+
+def test_a_hint_that_loses_the_pause_is_found(monkeypatch):
+    monkeypatch.setattr(holder_problems, "recall_command", lambda role, _: f"polity recall {role}")
+    name = "pin-paused-on-target"
+    with pytest.raises(Violation, match="G8"):
+        play(SCENARIOS[name], _target_dies_at_request(name))
