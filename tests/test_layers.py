@@ -169,7 +169,7 @@ def test_the_holder_has_no_clock_and_no_input_or_output():
 def test_the_routing_rules_have_no_clock_and_no_input_or_output():
     modules = set(imports_of(PACKAGE / "transport" / "exchange" / "routing.py"))
     others = {it for it in modules - PURE if not it.startswith(("polity_cli.consensus.", "polity_cli.wire."))}
-    names = {"direct", "questions", "exchange.answering", "exchange.link", "exchange.silence"}
+    names = {"agent_link", "questions", "exchange.answering", "exchange.link", "exchange.silence"}
     assert others <= {f"polity_cli.transport.{name}" for name in names}, "only for types and message kinds"
 
 

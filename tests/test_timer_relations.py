@@ -15,6 +15,7 @@ MODULES = (
     "election.take_over",
     "membership.bootstrapper",
     "membership.bootstrap",
+    "transport.agent_link",
     "transport.direct",
     "transport.exchange.greetings",
     "transport.exchange.server",

@@ -14,7 +14,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system import disks, uwsgi
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
-from polity_cli.transport import direct, questions
+from polity_cli.transport import agent_link, direct, questions
 from polity_cli.transport.access import AgentAddress, token_of
 from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.news import News
@@ -76,7 +76,7 @@ def destination(settings: Settings) -> tuple[str | None, ...]:
 
 def is_agent_up(settings: Settings, node: str) -> bool:
     """Return whether `polity agent` listens on this node, and this user may use it."""
-    return direct.is_served(Dialer().agent(settings, node))
+    return agent_link.is_served(Dialer().agent(settings, node))
 
 
 class OwnLedger:
@@ -163,11 +163,11 @@ class Dialer:
     def network(self, settings: Settings, serf: SerfClient, agent: AgentAddress) -> direct.DirectNetwork:
         return direct.connect(serf, settings.namespace, agent)
 
-    def link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
+    def link(self, agent: AgentAddress, node: str) -> agent_link.AgentLink:
         """Return a connection to `polity agent`. The connection is closed if no agent is running."""
-        return direct.AgentLink(agent, is_optional=True)
+        return agent_link.AgentLink(agent, is_optional=True)
 
-    def report_link(self, agent: AgentAddress, node: str) -> direct.AgentLink:
+    def report_link(self, agent: AgentAddress, node: str) -> agent_link.AgentLink:
         """Like `link`, but for a `polity run` process that sends reports to the agent."""
         link = self.link(agent, node)
         link.await_proof()

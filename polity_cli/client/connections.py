@@ -18,7 +18,7 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.system.clock import Deadline, monotonic
-from polity_cli.transport.direct import is_served
+from polity_cli.transport.agent_link import is_served
 from polity_cli.transport.questions import WITHIN_S, Body, question
 from polity_cli.voter.identity import Identity
 

@@ -11,7 +11,7 @@ from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import RunningLease
 from polity_cli.consensus.rollback import RollbackDetector, Source
 from polity_cli.consensus.voter_list import VoterList
-from polity_cli.transport.direct import NOTICE, AgentLink, unread_replies
+from polity_cli.transport.agent_link import NOTICE, AgentLink, unread_replies
 from polity_cli.wire import codec
 from polity_cli.wire.frames import REPLY_BYTES
 

@@ -25,8 +25,8 @@ from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline, random_bytes, sleep
 from polity_cli.system.waits import waiting_for
+from polity_cli.transport.agent_link import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.agent_lock import why_not_serving
-from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import Endpoint, tag_name
 from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
 from polity_cli.transport.exchange.directory import ASK_STATUS

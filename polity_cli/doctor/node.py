@@ -27,7 +27,7 @@ from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
+from polity_cli.transport.agent_link import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.serf_queries import RELAY_FACTOR
 from polity_cli.transport.spares import auto_tag

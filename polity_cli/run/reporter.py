@@ -19,7 +19,7 @@ from polity_cli.run.use import use_of
 from polity_cli.system.clock import backoff_s, boottime_s, monotonic, time
 from polity_cli.system.log import logger, set_level
 from polity_cli.system.stop import Stop
-from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, unread_replies
+from polity_cli.transport.agent_link import QUERY_AFTER_S, AgentLink, unread_replies
 from polity_cli.transport.questions import Body, decode, question
 from polity_cli.wire.managed_services import Findings
 from polity_cli.wire.report import STEADY_S, TELL, LostQuorum, Origin, Phase, ShutdownNotice, WorkReport

@@ -22,8 +22,8 @@ from polity_cli.consensus.tenure import MAX_TERM
 from polity_cli.system.clock import DAY_S, backoff_s, monotonic
 from polity_cli.system.stop import Stop, Wakeup
 from polity_cli.transport.access import AgentAddress
+from polity_cli.transport.agent_link import AgentLink, unread_replies
 from polity_cli.transport.announcements import decode_announcement
-from polity_cli.transport.direct import AgentLink, unread_replies
 
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "

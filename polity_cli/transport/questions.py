@@ -12,7 +12,7 @@ import msgpack
 
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import NOTICE, AgentLink, ask_and_listen
+from polity_cli.transport.agent_link import NOTICE, AgentLink, ask_and_listen
 from polity_cli.transport.endpoint import Peer
 
 QUESTION = b"status of \0"

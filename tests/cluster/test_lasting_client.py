@@ -12,7 +12,7 @@ from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.system.processes import is_running
 from polity_cli.transport import news
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.voter.ledger import Ledger
 from tests.cluster.commands import bootstrapped, ledger_of
 from tests.cluster.runs import pid_in, running

@@ -14,7 +14,7 @@ from polity_cli.consensus.voter_list import Enrolled, first_record
 from polity_cli.run.holding import confirmer
 from polity_cli.run.holding.confirmer import Confirmer
 from polity_cli.run.spec import Bounds
-from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
+from polity_cli.transport.agent_link import HEARTBEAT_S, NOTICE
 from polity_cli.wire import codec
 from tests.run.specs import held_role
 from tests.simulator.dialer import GivenLedger, NoNews

@@ -17,7 +17,7 @@ A wrong route breaks no safety property, because any message may get lost. It co
 from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import Ballot
 from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.transport.direct import NOTICE
+from polity_cli.transport.agent_link import NOTICE
 from polity_cli.transport.exchange import silence
 from polity_cli.transport.exchange.peer_port import _MAX_UNANSWERED
 from polity_cli.transport.questions import question

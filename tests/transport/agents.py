@@ -8,7 +8,7 @@ from contextlib import contextmanager, nullcontext, suppress
 
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Member
-from polity_cli.transport.direct import NOTICE
+from polity_cli.transport.agent_link import NOTICE
 from polity_cli.transport.endpoint import socket_address, tag_name
 from polity_cli.transport.exchange.host import ExchangeHost
 from polity_cli.transport.exchange.server import Exchange

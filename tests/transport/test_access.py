@@ -13,9 +13,9 @@ from polity_cli.run.lender import RunFileService
 from polity_cli.run.run_locks import lock_run, orphans
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
-from polity_cli.transport import access, direct, news
+from polity_cli.transport import access, agent_link, direct, news
 from polity_cli.transport.access import AGENT, MESSAGES, AgentAddress, proof, shared_name, token_of
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.exchange import link
 from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.news import SUBSCRIBE, News, Subscription
@@ -113,7 +113,7 @@ def test_a_known_agent_is_reached_while_serf_is_down(serf, address, tmp_path):
     with agents(serf, tmp_path, "n1"):
         assert is_answered(address)
         assert is_answered(AgentAddress(address.path, "rpc", fail))
-        assert not direct.is_served(AgentAddress(address.path, "another cluster", fail))
+        assert not agent_link.is_served(AgentAddress(address.path, "another cluster", fail))
 
 
 def test_a_client_with_a_wrong_proof_of_the_token_gets_no_data(serf, token, tmp_path):
@@ -131,7 +131,7 @@ def test_an_impostor_learns_nothing_and_locks_nobody_out(
         assert is_answered(address)
     stale = token()
     monkeypatch.setattr(access, "credentials_of", lambda _: (1, 33))
-    monkeypatch.setattr(direct, "_PROOF_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(agent_link, "_PROOF_TIMEOUT_S", 0.2)
     with socket.create_server(shared_name(stale), family=socket.AF_UNIX) as impostor:
         victim = AgentLink(address)
         victim.ask(b"a secret", [])
@@ -155,7 +155,7 @@ def test_the_handshake_lasts_as_long_as_a_command_waits_for_its_agent(
         network = direct.DirectNetwork(slow, by_serf, wait_limit_s=60)
         network.allow_slow_agent(Deadline(60).at_s)
         network.ask(READ, again=False)
-        monkeypatch.setattr(direct, "_PROOF_TIMEOUT_S", 0)
+        monkeypatch.setattr(agent_link, "_PROOF_TIMEOUT_S", 0)
         network.listen(0.01)
         assert len(by_serf.asked) == queries
 

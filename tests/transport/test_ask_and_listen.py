@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.doctor.direct import _ask_directly
 from polity_cli.transport import questions
-from polity_cli.transport.direct import NOTICE, ask_and_listen, unread_replies
+from polity_cli.transport.agent_link import NOTICE, ask_and_listen, unread_replies
 
 NUMBER = 7
 N1, N2 = (NUMBER, "n1", b"one"), (NUMBER, "n2", b"two")

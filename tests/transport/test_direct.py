@@ -12,9 +12,10 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.ballot import ZERO, Ballot
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.system.clock import Deadline
-from polity_cli.transport import direct
+from polity_cli.transport import agent_link, direct
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import NOTICE, QUERY_AFTER_S, DirectNetwork, connect
+from polity_cli.transport.agent_link import NOTICE, QUERY_AFTER_S
+from polity_cli.transport.direct import DirectNetwork, connect
 from polity_cli.transport.port import Node, Received
 from polity_cli.wire import codec
 from tests.simulator.source import replace_source
@@ -151,7 +152,7 @@ def test_a_repeat_that_is_answered_directly_needs_no_query(network, link, serf):
 )
 def test_a_serf_query_goes_to_the_expected_recipients(network, link, serf, answering, absent, filters):
     network.ask(READ, again=False)
-    link.answers += [(NOTICE, node, direct.ABSENT) for node in absent.split()]
+    link.answers += [(NOTICE, node, agent_link.ABSENT) for node in absent.split()]
     for node in ("n1", "n2", "n3"):
         link.answers.append((1, node, codec.encode(answer(node)) if node in answering else None))
     hear_all(network)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.endpoint import Endpoint
 from tests.transport.agents import FakeSerf, agents, answers
 

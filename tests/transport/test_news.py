@@ -19,7 +19,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.news import ANY_ROLE, AnnouncementSubscription, News, Subscribers, Subscription
 from polity_cli.wire import codec
 from tests.simulator.source import replace_source

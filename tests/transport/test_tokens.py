@@ -9,7 +9,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import AgentLink, is_served
+from polity_cli.transport.agent_link import AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import server as exchange
 from polity_cli.transport.exchange.connection import connect_to_peer

@@ -35,7 +35,7 @@ from polity_cli.system.clock import backoff_s, boottime_s
 from polity_cli.system.forks import after_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.transport.direct import HEARTBEAT_S
+from polity_cli.transport.agent_link import HEARTBEAT_S
 
 _SUBSCRIBE_AFTER_S = 0.02
 """The delay before subscribing to a role's changes, so that short holds avoid the cost of a subscription."""

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Protocol
 
 from polity_cli.consensus.messages import AskEnd, Beat, Fetch, Stand
-from polity_cli.transport.direct import NOTICE
+from polity_cli.transport.agent_link import NOTICE
 from polity_cli.transport.exchange.answering import is_read_request
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.silence import Notices, ReplyTimer, WaitingProcess

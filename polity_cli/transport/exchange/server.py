@@ -34,8 +34,8 @@ from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
 from polity_cli.system.shortage import shortage
+from polity_cli.transport.agent_link import ABSENT, NOTICE, is_served
 from polity_cli.transport.announcements import decode_announcement, is_epoch_notice
-from polity_cli.transport.direct import ABSENT, NOTICE, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.announcements import DELIVERED, FEW_NON_VOTERS, RELAY, AnnouncementRouter
 from polity_cli.transport.exchange.answering import VoterThread

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
-from polity_cli.transport.direct import HEARTBEAT_S, NOTICE
+from polity_cli.transport.agent_link import HEARTBEAT_S, NOTICE
 
 T = TypeVar("T", bound=bytes | None)
 

@@ -11,8 +11,8 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Announce, Fetch
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.announcements import HAS_AGENT, asks_for_events, epoch_notice
-from polity_cli.transport.direct import AgentLink
 from polity_cli.transport.exchange import announcements, reachability
 from polity_cli.transport.exchange.announcements import DELIVERED, AnnouncementRouter
 from polity_cli.transport.exchange.directory import ClusterView

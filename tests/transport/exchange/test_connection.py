@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange import connection, silence
 from polity_cli.transport.exchange.path import read_tcp_info

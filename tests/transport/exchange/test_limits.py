@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, suppress
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.transport.direct import AgentLink
+from polity_cli.transport.agent_link import AgentLink
 from polity_cli.transport.endpoint import Endpoint, socket_address
 from polity_cli.transport.exchange import limits
 from polity_cli.transport.exchange.answering import VoterThread

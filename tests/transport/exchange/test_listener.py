@@ -9,7 +9,7 @@ import pytest
 from polity_cli.config.paths import file_of
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import Unfit
-from polity_cli.transport.direct import AgentLink, is_served
+from polity_cli.transport.agent_link import AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint
 from polity_cli.transport.exchange.listener import listen, listen_locally, listen_when_disk_has_room
 from tests.support.disks import mounted

@@ -16,7 +16,7 @@ from polity_cli.consensus.ballot import ZERO
 from polity_cli.consensus.messages import Announce, ListBallots
 from polity_cli.consensus.tenure import VACANT
 from polity_cli.devcluster import wait_for
-from polity_cli.transport.direct import NOTICE, AgentLink, is_served
+from polity_cli.transport.agent_link import NOTICE, AgentLink, is_served
 from polity_cli.transport.endpoint import Endpoint, Peer
 from polity_cli.transport.exchange.connection import preamble
 from polity_cli.transport.exchange.directory import ASK_STATUS, ClusterView

@@ -10,7 +10,8 @@ import pytest
 from polity_cli.consensus import messages as m
 from polity_cli.devcluster import wait_for
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import QUERY_AFTER_S, AgentLink, DirectNetwork, connect
+from polity_cli.transport.agent_link import QUERY_AFTER_S, AgentLink
+from polity_cli.transport.direct import DirectNetwork, connect
 from polity_cli.transport.exchange import path, silence
 from polity_cli.transport.exchange.path import Path, TcpInfo
 from polity_cli.transport.exchange.silence import ReplyTimer

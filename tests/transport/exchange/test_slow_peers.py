@@ -11,7 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import Deadline
 from polity_cli.transport import questions
 from polity_cli.transport.access import AgentAddress
-from polity_cli.transport.direct import NOTICE, AgentLink
+from polity_cli.transport.agent_link import NOTICE, AgentLink
 from polity_cli.transport.exchange import connection, link, silence
 from polity_cli.transport.exchange.dispatcher import TopicDispatcher
 from polity_cli.transport.exchange.path import Path
