@@ -44,7 +44,8 @@ def test_a_signal_before_the_start_cancels_it(caplog, tmp_path: Path, when: str)
     def cancelled_by() -> int:
         if when == "before":
             return signal.SIGTERM
-        os.kill(os.getpid(), signal.SIGTERM)  # by now the runner passes signals on to the command
+        # By now the runner passes signals on. With `os.kill`, a thread of pytest could receive this one late.
+        signal.raise_signal(signal.SIGTERM)
         return 0
 
     runner = make_runner(tmp_path, "/bin/sh", "-c", f"touch {tmp_path}/started")
