@@ -597,6 +597,9 @@ def type_job(node, tmp_path_factory):
             finish = stack.enter_context((folder / "finish").open("r+b", buffering=0))
             terminal = stack.enter_context(closing(LoginShell(shell, folder, node.env)))
             terminal.type(f"{line}\n")
+            if line.endswith("| tee log"):
+                # The step can prompt first. If tee starts after Ctrl-Z, the job never stops completely.
+                wait_for((folder / "log").exists, TIMEOUT_S, "tee to start")
             return TypedJob(terminal, folder, finish, shell)
 
         yield type_job
