@@ -79,6 +79,13 @@ def test_the_long_tests_run_only_after_the_checks_and_quick_tests_have_passed(cl
     assert all("not quick" in call or "-m alone" in call for call in calls[2:])
 
 
+def test_the_summary_lists_a_failed_test_whose_output_is_binary(clone):
+    for name in ("setup", "check", "idle"):
+        stand_in(clone / "scripts" / name, "")
+    stand_in(clone / "scripts/test", r'case "$*" in *"not alone"*) printf "\0\nFAILED it\n1 failed\n"; esac')
+    assert run(clone, ".ci/run").stdout.splitlines()[-3:-1] == ["FAILED it", "1 failed"]
+
+
 def test_the_workflow_tests_the_oldest_and_the_newest_python():
     classifiers = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["classifiers"]
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", " ".join(classifiers))
