@@ -230,9 +230,9 @@ def test_a_job_in_progress_still_gets_its_locks(cluster, tmp_path):
 
 def test_environment_variables_of_an_earlier_term_do_not_exempt_a_command_from_a_drain(cluster, tmp_path):
     n1, *_ = configured(cluster, tmp_path).nodes
-    cluster_id = f"{sys.executable} -m polity_cli"
+    polity = f"{sys.executable} -m polity_cli"
     assert run_on(n1, "run", "job", "--", "true").returncode == 0
-    steps = f"{cluster_id} drain && POLITY_TERM=1 {cluster_id} run lock -- echo locked"
+    steps = f"{polity} drain && POLITY_TERM=1 {polity} run lock -- echo locked"
     done = run_on(n1, "run", "job", "--", "sh", "-c", steps)
     assert (done.returncode, done.stdout) == (3, "n1 is drained\n")
 

@@ -880,8 +880,8 @@ def test_the_stop_signal_of_polity_is_not_mistaken_for_ctrl_c(start, node, role)
     line = f"{POLITY} run $role --stop-signal INT -- sh step"
     runbook = start(line, ASKS + WORKS)
     runbook.wait_for_step()
-    (cluster_id,) = children(runbook.pid)
-    os.kill(cluster_id, signal.SIGTERM)
+    (polity,) = children(runbook.pid)
+    os.kill(polity, signal.SIGTERM)
     assert runbook.result() == 130
 
     runbook = start(line, ASKS + WORKS)

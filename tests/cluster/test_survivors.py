@@ -82,13 +82,13 @@ def test_the_steps_are_killed_within_the_lease_even_if_serf_hangs(node, terminal
 
 def test_the_same_role_node_and_term_in_another_namespace_is_spared(node, terminal, tmp_path):
     env = node.env | {"POLITY_NAMESPACE": "other"}
-    cluster_id = [sys.executable, "-m", "polity_cli"]
+    polity = [sys.executable, "-m", "polity_cli"]
     with ExitStack() as stack:
         agent = stack.enter_context(
-            subprocess.Popen([*cluster_id, "agent", "--vote"], env=env, stderr=subprocess.DEVNULL)
+            subprocess.Popen([*polity, "agent", "--vote"], env=env, stderr=subprocess.DEVNULL)
         )
         stack.callback(agent.terminate)
-        found = [*cluster_id, "found", "--expect", "1", "--min-votes", "1", "--timeout", "30"]
+        found = [*polity, "found", "--expect", "1", "--min-votes", "1", "--timeout", "30"]
         subprocess.run(found, env=env, check=True, timeout=TIMEOUT_S)
         run(terminal, tmp_path, "other", f"{sleeper('stranger')}; true", env="POLITY_NAMESPACE=other")
         watchdog = run(terminal, tmp_path, "job", f"{sleeper('step')}; true")
