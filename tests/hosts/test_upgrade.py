@@ -104,7 +104,7 @@ def test_a_supervisor_that_cannot_replace_itself_keeps_its_service_until_a_drain
     assert server != "0"
 
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
-    (restart,) = commands("docs/operations/upgrading.md", "## From 0.1.0")
+    (restart,) = commands("CHANGELOG.md", "### Upgrading from 0.1.0")
     for host in debian.hosts:
         before, agent = host.do(VERSION), host.property("polity", "MainPID")
         host.do(upgrade, timeout_s=INSTALLS_S)
