@@ -31,7 +31,10 @@ class FormerLedger(NamedTuple):
     node: str
     path: str
     prevents_bootstrap: bool
-    """Whether it has a voter list, and only a change of the host name has taken it out of use."""
+    """Whether it has a voter list, and its node was named after this machine's host name at the time.
+
+    The current names do not matter, or restoring the host name would allow a bootstrap until Serf restarts.
+    """
 
 
 def former_ledgers(session: Session) -> list[FormerLedger]:
@@ -62,19 +65,27 @@ def former_ledger_topics(settings: Settings, node: str) -> dict[str, questions.T
 
 
 def renamed_host_error(session: Session) -> FoundingRefused | None:
-    """Return the error for an automatic bootstrap, if this host was in a cluster under its previous name."""
+    """Return the error for an automatic bootstrap, if this machine was in a cluster under another name."""
     for former in former_ledgers(session):
         if former.prevents_bootstrap:
             return FoundingRefused(
-                f"refusing to bootstrap a new cluster: this host was renamed from {former.node} to "
-                f"{session.node}, and its old ledger (its record of votes) {former.path} belongs to a "
-                "cluster",
+                f"refusing to bootstrap a new cluster: this node is called {session.node}, but "
+                f"{describe_former(former)}",
                 hint="if that cluster is still running, connect Serf to it. Otherwise restore the old name "
-                "on each renamed host, or set it as Serf's node_name, and restart Serf. To start again "
-                "instead, and lose all roles, pauses and records of finished jobs, run "
+                "on each renamed node (Serf's node_name, or without one the host name), and restart Serf. "
+                f"Never give a copy of {former.node} that name. To start again instead, and lose all roles, "
+                "pauses and records of finished jobs, run "
                 f"`polity found{namespace_option(session.namespace)}`",
             )
     return None
+
+
+def describe_former(former: FormerLedger) -> str:
+    """Describe a ledger that prevents a bootstrap. A copy can have all identifiers of its original."""
+    return (
+        f"this machine was {former.node} before, or is a copy of it, and the unused ledger (record of votes) "
+        f"{former.path} belongs to a cluster"
+    )
 
 
 def restore_name_advice(session: Session, voters: Collection[str] | None) -> str | None:
@@ -109,7 +120,9 @@ def find_former_ledgers(settings: Settings, node: str) -> list[FormerLedger]:
         # Clones can share a machine ID, and opening the ledger of another machine damages it.
         if is_shared and not (has_same_id and _has_same_host_or_interface(old, now)):
             continue
-        is_renamed = has_same_id and is_same_host_name(node, now.host) and _was_host_name(name, old, now)
+        # An agent that runs while its host is renamed updates `old.host`.
+        was_host_name = is_same_host_name(name, old.host) or is_same_host_name(name, old.first_host)
+        is_renamed = has_same_id and was_host_name
         found.append(FormerLedger(name, path, is_renamed and stored_voter_list(path, name) is not None))
     return found
 
@@ -117,8 +130,3 @@ def find_former_ledgers(settings: Settings, node: str) -> list[FormerLedger]:
 def _has_same_host_or_interface(old: Marks, now: Marks) -> bool:
     has_same_host = bool(now.host) and is_same_host_name(old.host, now.host)
     return has_same_host or not set(old.cards.split()).isdisjoint(now.cards.split())
-
-
-def _was_host_name(name: str, old: Marks, now: Marks) -> bool:
-    """Return whether the host had this name before. A running agent has already updated `old.host`."""
-    return any(host != now.host and is_same_host_name(host, name) for host in (old.host, old.first_host))

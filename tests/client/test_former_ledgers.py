@@ -47,6 +47,8 @@ def bootstraps(group, function=bootstrap_or_join):
         pytest.param([OLD, NEW], id="at a reboot"),
         pytest.param([OLD, NEW, NEW], id="while the agent was running"),
         pytest.param([{"host": "n5.example.com"}, {"host": "n1.example.com"}], id="short node names"),
+        pytest.param([OLD, OLD], id="the host name is restored, or only node_name has changed"),
+        pytest.param([OLD, {"host": "other"}], id="a new host name and another node_name"),
     ],
 )
 def test_a_renamed_host_bootstraps_only_on_request(restart, boots):
@@ -54,6 +56,7 @@ def test_a_renamed_host_bootstraps_only_on_request(restart, boots):
     with pytest.raises(FoundingRefused, match=r"polity@n5\.ledger") as refusal:
         bootstraps(group)
     assert "restore the old name" in refusal.value.hint
+    assert "Never give a copy of n5 that name" in refusal.value.hint
     assert "`polity found`" in refusal.value.hint
     assert bootstraps(group, bootstrap_cluster)
     assert not bootstraps(group)
@@ -67,8 +70,6 @@ def test_a_renamed_host_bootstraps_only_on_request(restart, boots):
         pytest.param([OLD, NEW | {"machine_id": "b" * 32}], id="a clone with a new machine ID"),
         pytest.param([OLD, NEW | {"card": "52:54:00:00:00:02"}], id="a clone with a new interface"),
         pytest.param([NEW, NEW], id="two nodes, of which the new one has the host's name"),
-        pytest.param([OLD, OLD], id="two nodes, of which the old one has the host's name"),
-        pytest.param([OLD, {"host": "other"}], id="a node name that was chosen"),
     ],
 )
 def test_other_machines_bootstrap(restart, boots):

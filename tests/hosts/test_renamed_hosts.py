@@ -59,6 +59,10 @@ def test_no_user_bootstraps_renamed_hosts_and_the_old_names_bring_the_cluster_ba
         assert refused.returncode == 8, refused
         assert "polity@db1.ledger belongs to a cluster" in " ".join((refused.stdout + refused.stderr).split())
 
+    for host in hosts:  # Serf keeps its new name until it restarts
+        host.do(f"hostname {host.name}")
+    assert "polity@db1.ledger" in db1.run("polity elect primary").stderr
+
     restart(hosts, "{}")
     assert ask(db1, "who primary --wait")["holder"] == "db1"
 
