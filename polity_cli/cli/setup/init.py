@@ -7,6 +7,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, expand_home_option
+from polity_cli.cli.common.terminal import say
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.client.setup_hints import JOIN_HINT
 from polity_cli.consensus.shell import shell_line
@@ -18,6 +19,7 @@ from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, read_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup, decide_node
+from polity_cli.setup.renaming import check_former_ledgers, check_rename
 from polity_cli.transport.serf_queries import expect_tag
 
 _DEFAULT_VOTERS = 3
@@ -76,8 +78,11 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
         keys = _choose_keys(machine, given, may_create=is_first_run and not machine.is_foreign)
         if expect is None and is_first_run and not _peer_expects_voters(machine):
             expect = _DEFAULT_VOTERS
-        if expect == 1:
+        check_rename(machine, node.name, say)
+        if expect == 1:  # this asks for a bootstrap, as `polity found` does
             _check_sole_voter(machine, node, is_first_run=is_first_run or first_run.is_unfinished(machine))
+        else:
+            check_former_ledgers(machine, node.name)
         changes = plan_changes(machine, node, keys, expect=expect or 0)
         if expect == 1 and is_first_run and not options.dry_run:
             first_run.note_begin(machine)

@@ -21,6 +21,7 @@ from polity_cli.setup.clone import as_new_node
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.keys import new_key, parse_keys, read_keys
 from polity_cli.setup.node import decide_node
+from polity_cli.setup.renaming import check_rename
 from polity_cli.setup.scout import ClosedPort
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.interfaces import is_local
@@ -77,6 +78,8 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
         else:
             attempt = partial(admit, machine, node, target, given, cache(_ask_for_key))
             admission = _admit_when_up(attempt, options.timeout)
+        if not new_node:
+            check_rename(machine, node.name, say)
         # Additional seeds let the node rejoin while the first seed is down. Serf stops trying as soon as it
         # has reached one seed, so the node itself must not be among them.
         others = [
