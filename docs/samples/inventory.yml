@@ -1,5 +1,6 @@
 # The nodes for playbook.yml. The first host runs `polity init`, and the others join its address.
-# When you reinstall the first host, move it to the end: otherwise it would start a cluster of its own.
+# List new or reinstalled hosts after the existing nodes: otherwise the first would start a cluster of its own.
+# New nodes get these names, and existing nodes keep theirs.
 polity:
   hosts:
     db1: { address: 10.0.0.1 }

@@ -1,4 +1,4 @@
-# Creates a cluster from hosts that have the polity package, and sets up services, jobs and notifications. With
+# Creates or extends a cluster of hosts that have the polity package, and sets up services, jobs and notifications. With
 # `-e release=2026.48`, it also runs that release's migration on one host. See inventory.yml for the host variables.
 # The playbook is idempotent. `--check --diff` reports what it would change, using the --dry-run of polity's commands.
 - name: Set up a polity cluster
@@ -8,19 +8,43 @@
   vars:
     first: "{{ groups.polity[0] }}"
     options: "{{ ['--json', '--dry-run'] if ansible_check_mode else ['--json'] }}"
-    node: "{{ ['--name', inventory_hostname, '--address', address] + options }}"
+    node: "{{ (['--name', inventory_hostname] if is_new | bool else []) + ['--address', address] + options }}"
     slot: "{{ release }}" # can be used only once; to retry a release, set for example 2026.48-2
     migrate: /usr/local/bin/run-migration # `run-migration --check RELEASE` must only test whether it has been applied
+    migrators: "{{ ansible_play_batch | zip(ansible_play_batch | map('extract', hostvars, ['program', 'rc'])) | rejectattr('1') | map('first') | list }}"
     longest_migration_s: 300
-    # Set these in the inventory. Without a variable, its task is skipped.
+    # Set these in the inventory, for all hosts or for some. Without a variable, its task is skipped.
     #   polity_services: [[nginx, --lease, "3"]]                 arguments of `polity service add`
     #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   arguments of `polity job add`
     #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
     #   polity_adopt_on: db2                                     the copy to keep if a service runs on several hosts
   tasks:
+    # A renamed node loses its vote, so only a new node gets its inventory name. The first dry run fails if Serf has
+    # another name from its own configuration, and the second if the host is a clone of a node.
+    - name: Try the setup with and without the inventory name
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'join', hostvars[first].address, '--address', address, '--dry-run'] + item }}"
+      loop: [[--name, "{{ inventory_hostname }}"], []]
+      check_mode: false
+      register: trials
+      changed_when: false
+      failed_when: false
+
+    - name: Look for an earlier setup
+      ansible.builtin.stat:
+        path: "{{ trials.results[0].stdout | regex_search('/.*/polity-node.json') or '/etc/serf/polity-node.json' }}"
+      register: node_file
+
+    - name: Decide whether the node is new
+      ansible.builtin.set_fact:
+        is_new: "{{ trials.results[0].rc == 0 and (not node_file.stat.exists or 'is a copy of' in trials.results[1].stderr) }}"
+
     - name: Initialize the first node
       ansible.builtin.command:
-        argv: "{{ ['polity', 'init', '--expect', groups.polity | length | string] + node }}"
+        argv: "{{ ['polity', 'init'] + expect + node }}"
+      vars:
+        # Two voters cannot start a cluster, but an existing one may have two.
+        expect: "{{ [] if groups.polity | length == 2 and not is_new | bool else ['--expect', groups.polity | length | string] }}"
       when: inventory_hostname == first
       check_mode: false
       register: init
@@ -33,12 +57,13 @@
       run_once: true
       when: not ansible_check_mode # a dry run needs no key
       register: keyring
+      failed_when: false # a Serf that you have configured yourself keeps its key
       no_log: true
 
     - name: Join the other nodes
       ansible.builtin.command:
         argv: "{{ ['polity', 'join', hostvars[first].address] + node }}"
-        stdin: "{{ '' if ansible_check_mode else keyring.content | b64decode | from_json | first }}"
+        stdin: "{{ keyring.content | b64decode | from_json | first if keyring.content is defined else '' }}"
       when: inventory_hostname != first
       check_mode: false
       register: join
@@ -77,6 +102,7 @@
         block: |
           [notify]
           url_file = "/etc/polity-notify-url"
+        validate: polity serf-config --config %s # fails if you have written a [notify] table yourself
       when: polity_notify_url is defined
       register: notifications
 
@@ -87,8 +113,23 @@
         state: reloaded
       when: notifications is changed
 
+    - name: Find the hosts that can run the migration
+      ansible.builtin.shell: command -v {{ migrate | quote }}
+      when: release is defined
+      check_mode: false
+      register: program
+      changed_when: false
+      failed_when: false
+
+    - name: Check that a host can run the migration
+      ansible.builtin.assert:
+        that: migrators | length > 0
+        fail_msg: "No host has {{ migrate }}. Install it, or omit the release."
+        quiet: true
+      when: release is defined
+
     # In check mode, a host that is not in the cluster yet cannot tell which releases have run.
-    - when: release is defined and polity.rc | default(0) == 0
+    - when: release is defined and inventory_hostname in migrators and polity.rc | default(0) == 0
       block:
         - name: Check the migration
           ansible.builtin.command: &check
@@ -109,8 +150,7 @@
 
         - name: Run the migration on one node (check mode)
           ansible.builtin.command: polity who migration --json
-          when: applied.rc != 0 and ansible_check_mode
-          run_once: true
+          when: applied.rc != 0 and ansible_check_mode and inventory_hostname == migrators[0]
           check_mode: false
           register: latest
           changed_when: latest.rc in [0, 4] and (latest.stdout | from_json).slot != slot | string
@@ -128,30 +168,34 @@
     - name: Find running services
       ansible.builtin.command:
         argv: "{{ ['polity', 'service', 'add', '--json', '--dry-run'] + item }}"
-      loop: "{{ polity_services | default([]) }}"
+      loop: "{{ polity_services | default([], true) }}"
       check_mode: false
       register: plans
       changed_when: false
+
+    - name: Note the services that run unmanaged
+      ansible.builtin.set_fact:
+        unmanaged: "{{ plans.results | map(attribute='stdout') | map('from_json') | selectattr('adopts') | map(attribute='role') | list }}"
 
     - name: Check which copy of each service to keep
       ansible.builtin.assert:
         that: adopters | length < 2 or polity_adopt_on | default('') in adopters
         fail_msg: "It runs on {{ adopters | join(', ') }}. Stop it on the hosts that do not have its data, or set polity_adopt_on."
         quiet: true
-      loop: "{{ polity_services | default([]) }}"
+      loop: "{{ polity_services | default([], true) }}"
       loop_control: { index_var: number }
       vars: &plans
-        # Select each host's output for this service, then the hosts where it is running unmanaged.
-        outputs: "{{ ansible_play_batch | map('extract', hostvars, ['plans', 'results', number, 'stdout']) | list }}"
-        adopters: "{{ ansible_play_batch | zip(outputs | map('from_json')) | selectattr('1.adopts') | map('first') | list }}"
+        # Hosts may list different services, so the role identifies a service.
+        plan: "{{ plans.results[number].stdout | from_json }}"
+        adopters: "{{ ansible_play_batch | zip(ansible_play_batch | map('extract', hostvars, 'unmanaged')) | selectattr('1', 'contains', plan.role) | map('first') | list }}"
         adopts: "{{ inventory_hostname in adopters and (adopters | length == 1 or inventory_hostname == polity_adopt_on) }}"
-        runs_here: "{{ adopts | bool or (plans.results[number].stdout | from_json).holds }}"
+        runs_here: "{{ adopts | bool or plan.holds }}"
 
     # Otherwise another host could win the role and start without the data, or get an untested health check.
     - name: Add each service where it is running
       ansible.builtin.command:
         argv: "{{ ['polity', 'service', 'add'] + options + item }}"
-      loop: "{{ polity_services | default([]) }}"
+      loop: "{{ polity_services | default([], true) }}"
       loop_control: { index_var: number }
       vars: *plans
       when: runs_here | bool
@@ -159,12 +203,12 @@
       register: service
       until: service.rc != 0 or not adopts | bool or (service.stdout | from_json).outcome != 'waiting'
       retries: 30
-      changed_when: service.rc == 0 and (plans.results[number].stdout | from_json).has_changes
+      changed_when: service.rc == 0 and plan.has_changes
 
     - name: Add the services
       ansible.builtin.command:
         argv: "{{ ['polity', 'service', 'add'] + options + item }}"
-      loop: "{{ polity_services | default([]) }}"
+      loop: "{{ polity_services | default([], true) }}"
       loop_control: { index_var: number }
       vars: *plans
       when: not runs_here | bool
@@ -175,7 +219,7 @@
     - name: Add the jobs
       ansible.builtin.command:
         argv: "{{ ['polity', 'job', 'add'] + options + item }}"
-      loop: "{{ polity_jobs | default([]) }}"
+      loop: "{{ polity_jobs | default([], true) }}"
       check_mode: false
       register: job
       changed_when: job.rc == 0 and (job.stdout | from_json).has_changes

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.hosts.fixtures import Sites
-from tests.hosts.hosts import install_unit
+from tests.hosts.hosts import KEY, install_unit
 from tests.hosts.machine import SAMPLES, Site
 from tests.hosts.services import active
 from tests.netns.namespace import ENV
@@ -85,6 +85,10 @@ class Play:
 
 @pytest.fixture(scope="module")
 def site(new_site: Sites) -> Site:
+    return prepared_site(new_site)
+
+
+def prepared_site(new_site: Sites) -> Site:
     if not _ANSIBLE.exists():
         demand("there is no ansible-playbook here; `scripts/setup --all` installs it")
     made = new_site()
@@ -151,13 +155,19 @@ def test_a_failed_migration_can_be_repeated(site: Site, first: Play, request: py
     failed = Play(
         site,
         "--limit=db1,db2",
-        "--start-at-task=Check the migration",
+        "--start-at-task=Find the hosts that can run the migration",
         release="2026.48",
         longest_migration_s=5,
     )
     assert failed.code != 0, failed.said
     assert failed.count("failed") == [1, 1], failed.said
-    check = Play(site, "--check", "--limit=db1", "--start-at-task=Check the migration", release="2026.48")
+    check = Play(
+        site,
+        "--check",
+        "--limit=db1",
+        "--start-at-task=Find the hosts that can run the migration",
+        release="2026.48",
+    )
     assert (check.count("failed"), check.changes()) == ([1], []), check.said
     (site.shared / "broken").unlink()
     site["db3"].do("polity run migration --slot-id 2026.48-2 -- run-migration 2026.48")
@@ -211,3 +221,34 @@ def test_check_mode_reports_the_changes_of_the_next_run(site: Site, first: Play)
     assert check.changes() == sorted(expected) == Play(site, **work).changes()
     again = Play(site, "--check", "--diff", **work)
     assert (again.code, again.changes()) == (0, []), again.said
+
+
+def test_existing_nodes_keep_their_names_and_hosts_may_differ(new_site: Sites) -> None:
+    site = prepared_site(new_site)
+    db1, db2, db3 = site.hosts
+    own = {"node_name": "one", "bind": "10.0.0.1", "encrypt_key": KEY}
+    db1.install("/etc/serf/mine.json", json.dumps(own))
+    db1.do("polity init; rm /usr/local/bin/run-migration")
+    db2.do(f"echo {KEY} | polity join 10.0.0.1")
+    db3.do(f"mkdir -p /var/lib/serf; umask 77; echo '[\"{KEY}\"]' >/var/lib/serf/keyring")
+    for host in (db2, db3):
+        host.install("/etc/systemd/system/cache.service", "[Service]\nExecStart=sleep infinity\n")
+    db3.do("systemctl start web")
+    pid = db3.property("web", "MainPID")
+
+    path = site.shared / "inventory.json"
+    hosts = json.loads(path.read_text())["polity"]["hosts"]
+    hosts["db2"]["polity_services"] = [["web"]]
+    hosts["db3"]["polity_services"] = [["cache"], ["web"]]
+    long_names = {f"{name}.example.org": variables for name, variables in hosts.items()}
+    path.write_text(json.dumps({"polity": {"hosts": long_names}}))
+    play = Play(site, release="2026.9")
+    assert play.code == 0, play.said
+    voters = json.loads(db1.do("polity voters --json"))["voters"]
+    assert [row["node"] for row in voters] == ["db2", "db3.example.org", "one"]
+    assert (active(site, "web"), db3.property("web", "MainPID")) == ([db3], pid)
+    assert (active(site, "cache"), len(ran(site))) == ([db3], 1)
+
+    # With a quorum, polity itself would allow the rename of one node.
+    check = Play(site, "--check", "--diff", release="2027.1")
+    assert (check.code, check.changes()) == (0, [("migration", "")]), check.said
