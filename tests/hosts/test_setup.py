@@ -1,6 +1,7 @@
 """`polity init` and `polity join` on hosts with systemd. `test_debian.py` follows the README with them."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,6 +12,8 @@ from tests.support.shapes import mismatches
 pytestmark = pytest.mark.slow
 
 JOIN = "polity join 10.0.0.1 </run/shared/key"
+INIT = "polity init && cp /var/lib/serf/keyring /run/shared/key"
+SETTINGS = "cat /etc/serf/*; ls /var/lib/polity/*.machine; systemctl show -p MainPID serf polity"
 FILES = "find /etc/serf /etc/polity /var/lib/serf -type f 2>/dev/null || true"
 
 
@@ -185,3 +188,90 @@ def test_two_nodes_of_one_name_do_not_both_join(new_site):
     with ThreadPoolExecutor() as pool:
         done = list(pool.map(lambda host: host.run(f"{JOIN} --name twin", timeout_s=90), site.hosts[1:]))
     assert any("name twin is taken" in each.stderr for each in done), done
+
+
+@pytest.fixture
+def hosts(site_of):
+    site = site_of(3)
+    install_unit(site)
+    for host, command in zip(site.hosts, (INIT, JOIN, JOIN), strict=True):
+        host.do(command, timeout_s=90)
+    return site.hosts
+
+
+def last_command(message):
+    return re.findall(r"`(.*?)`", " ".join(message.split()))[-1]
+
+
+@pytest.mark.timeout(400)
+def test_a_voter_is_renamed_only_while_the_quorum_can_do_without_it(hosts):
+    db1, db2, db3 = hosts
+    assert answer(db3, f"{JOIN} --name db6")["outcome"] == "ready"
+    for host, command in ((db1, "polity init"), (db2, JOIN)):
+        before = host.do(SETTINGS)
+        for option in ("--dry-run", ""):
+            said = refusal(host, f"{command} --name other {option}", 8)
+            assert f"refusing to rename {host.name} to other" in said
+        assert host.do(SETTINGS) == before
+    assert "refusing to rename" in refusal(db2, f"{JOIN} --name db3 --dry-run", 8)  # not a name that it had
+    db3.do(f"{JOIN} --name db3 --dry-run")
+    db3.do("polity init --dry-run")  # beside the ledger of db3
+
+    db2.do(last_command(said))
+    assert quorum(db1) == (2, ["db1", "db2", "db6"])
+    assert db1.run("polity init --name other --dry-run").stderr == ""
+    db1.do("systemctl stop polity serf")
+    unasked = db1.run("polity init --name other --dry-run")
+    assert (unasked.returncode, "could not ask the voters" in unasked.stderr) == (0, True), unasked
+
+
+@pytest.mark.release
+def test_the_only_voter_keeps_its_name(site_of):
+    site = site_of(1)
+    install_unit(site)
+    site["db1"].do("polity init --expect 1")
+    assert "`polity join` on more machines" in refusal(site["db1"], "polity init --name other", 8)
+
+
+@pytest.mark.parametrize("way", ["start again", pytest.param("old names", marks=pytest.mark.release)])
+@pytest.mark.timeout(400)
+def test_init_refuses_beside_a_former_ledger_and_its_hint_works(hosts, way):
+    db1 = hosts[0]
+    db1.do("polity elect primary")
+    for host in hosts:
+        host.do(f"systemctl disable --now polity serf; rm /etc/serf/polity*.json; hostname new-{host.name}")
+    for option in ("--dry-run", ""):
+        said = refusal(db1, f"polity init {option}", 8)
+        assert "polity@db1.ledger belongs to a cluster" in " ".join(said.split())
+    assert db1.do("ls /etc/serf") == ""
+    db1.do("polity init --expect 1 --dry-run")
+
+    if way == "old names":
+        db1.run("polity init --name db1 --timeout 5")  # it has no quorum yet
+        for host in hosts[1:]:
+            host.do(f"{JOIN} --name {host.name}", timeout_s=90)
+        assert answer(db1, "polity who primary")["holder"] == "db1"
+    else:
+        db1.do(last_command(said))
+        # The other hosts keep their ledgers, so the agent of the first one bootstraps.
+        for host, command in zip(hosts, (INIT, JOIN, JOIN), strict=True):
+            host.do(command, timeout_s=90)
+        assert quorum(db1) == (2, ["new-db1", "new-db2", "new-db3"])
+
+
+@pytest.mark.release
+@pytest.mark.timeout(400)
+def test_init_refuses_at_once_if_all_voters_have_a_new_node_name(hosts):
+    db1 = hosts[0]
+    for host in hosts:
+        host.do("systemctl stop polity serf; sed -i '/node_name/s/db/new/' /etc/serf/polity-node.json")
+    for host in hosts:
+        host.do("systemctl start serf polity")
+
+    def is_refused():
+        return "refusing to start a new cluster as new1" in db1.run("polity init --dry-run").stderr
+
+    wait_for(is_refused, 90, "the other voters to answer")
+    assert "polity@db1.ledger" in refusal(db1, "polity elect primary", 8)
+    db1.do("polity found")
+    assert answer(db1, "polity init")["outcome"] == "ready"
