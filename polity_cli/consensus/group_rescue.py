@@ -26,7 +26,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.quorum import QuorumRule
 from polity_cli.consensus.rescue import RESCUE_RULE
 from polity_cli.consensus.term_floor import floor_of
-from polity_cli.consensus.voter_list import VoterList, VoterSet
+from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
 
 _KEPT_RESCUES = 16
 _KEPT_PREDECESSORS = 64
@@ -109,11 +109,15 @@ class Survivor(NamedTuple):
 
 
 class Census(NamedTuple):
-    """The result of a survey. `silent` are the other nodes that Serf shows as alive."""
+    """The result of a survey. `silent` are the other nodes that Serf shows as alive.
+
+    `rolled_back` are the voters on live nodes whose ledgers were rolled back. They can never vote again.
+    """
 
     survivors: Mapping[str, Survivor]
     silent: frozenset[str] = frozenset()
     replaceable: frozenset[str] = frozenset()
+    rolled_back: frozenset[Enrolled] = frozenset()
 
     @property
     def clusters(self) -> dict[bytes, VoterList]:
@@ -131,7 +135,8 @@ class Census(NamedTuple):
         return {each.polity: each for each in merged.rescues}
 
     def responding(self, voter_list: VoterList) -> set[bytes]:
-        return {each.voter for node, each in self.survivors.items() if voter_list.node_of(each.voter) == node}
+        answers = {Enrolled(each.voter, node) for node, each in self.survivors.items()}
+        return {entry.voter for entry in answers.intersection(voter_list.voters) - self.rolled_back}
 
     def has_quorum(self, cluster_id: bytes) -> bool:
         """Return whether a quorum of this cluster has answered, or a survivor hears from one."""
@@ -142,9 +147,19 @@ class Census(NamedTuple):
     def decisive_silent_voters(self, cluster_id: bytes) -> list[str]:
         """Return the silent voters of a cluster if they would complete a quorum. They may only be slow."""
         voter_list = self.clusters[cluster_id]
-        silent = {entry.voter: entry.node for entry in voter_list.voters if entry.node in self.silent}
+        intact = set(voter_list.voters) - self.rolled_back
+        silent = {entry.voter: entry.node for entry in intact if entry.node in self.silent}
         is_decisive = voter_list.is_quorum(self.responding(voter_list) | silent.keys())
         return sorted(silent.values()) if is_decisive else []
+
+    def decisive_rollbacks(self, voter_list: VoterList) -> list[str]:
+        """Return the rolled-back voters if the live nodes would be a quorum with them."""
+        rolled_back = self.rolled_back.intersection(voter_list.voters)
+        others = {
+            entry.voter for entry in voter_list.voters if entry in rolled_back or entry.node in self.silent
+        }
+        is_decisive = voter_list.is_quorum(self.responding(voter_list) | others)
+        return sorted(entry.node for entry in rolled_back) if is_decisive else []
 
     def permanent_voters(self, voter_list: VoterList) -> list[str]:
         """Return the listed voters that are not known to be replaceable."""

@@ -14,7 +14,7 @@ from polity_cli.consensus import messages as m
 from polity_cli.consensus.group_rescue import Survivor
 from polity_cli.consensus.history import HistoryEntry
 from polity_cli.consensus.tenure import VOTER_LIST
-from polity_cli.consensus.voter_list import VoterList
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.wire import codec
@@ -62,6 +62,11 @@ def identify_through_serf(session: Session, nodes: set[str]) -> dict[str, Surviv
         return {}
     pages = queries.roll_call(session.voters, deadline=Deadline(ANSWER_S), enough=tagged.issubset)
     return _survivors(session, {node: page for node, page in pages.items() if node in nodes})
+
+
+def is_rolled_back(session: Session, entry: Enrolled) -> bool:
+    """Return whether a reply, now or earlier, has proved that this voter's ledger was rolled back."""
+    return session.voters.rollbacks.has(entry.node, entry.voter)
 
 
 def read_ledger(session: Session, node: str, voter_list: VoterList) -> LedgerExtract | None:

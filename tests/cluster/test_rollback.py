@@ -128,6 +128,43 @@ def test_a_rolled_back_voter_is_ignored_until_it_gets_a_new_ledger(
     assert ok(ask(n3, "elect", "other")).data["votes"]["yes"] >= 2, "the new voter of n2 counts"
 
 
+@pytest.mark.slow
+def test_a_rescue_names_rolled_back_voters_and_succeeds_once_they_have_new_ledgers(
+    cluster: ClusterFactory, tmp_path: Path
+) -> None:
+    nodes = three(cluster)
+    n1, *restored = nodes.nodes
+    for node in restored:
+        keep(node, tmp_path / node.name)
+    nodes.wait_converged()
+    for role in map(str, range(6)):
+        ok(ask(n1, "elect", role))
+    ok(ask(n1, "voters"))
+    for node in restored:
+        put_back(node, tmp_path / node.name)
+    nodes.wait_converged()
+    nodes.wait_for(
+        lambda: sum(row["set_back"] for row in ask(n1, "voters").data["voters"]) == 2, 60, "both rollbacks"
+    )
+
+    rescue = "voters", "rescue", "--i-know-that-decisions-may-be-lost"
+    misplaced = ask(restored[0], *rescue)
+    assert (misplaced.code, "on n1 instead" in misplaced.data["hint"]) == (UNFIT, True), misplaced
+    refused = ask(n1, *rescue)
+    assert (refused.code, "waiting" in refused.stderr) == (UNFIT, False), refused
+    assert "n2, n3: their ledgers were rolled back" in refused.data["error"], refused
+    assert refused.data["hint"].startswith("on n2, n3, disable any cron line"), refused
+
+    for node in restored:
+        move_away(node)
+    ok(ask(n1, *rescue))
+    for node in restored:
+        ok(ask(node, "dissolve", "--yes"))
+    ok(ask(n1, "voters", "sync"))
+    assert ok(ask(restored[0], "voters")).data["population"] == 3
+    assert ok(ask(restored[0], "who", "5")).data["holder"] == "n1"
+
+
 def serial_of(node: DevNode) -> int:
     with closing(sqlite3.connect(ledger_of(node))) as db:
         ((serial,),) = db.execute("SELECT serial FROM self").fetchall()

@@ -237,3 +237,13 @@ def a_rescue_takes_a_dead_holder_for_a_survivor(patch):
 @bug(Rescues("Q12", rescues.unnoticed_holder))
 def a_rescue_waits_for_a_live_holder_without_an_agent(patch):
     patch.setattr(Surveyor, "is_unreachable", lambda *_: True)
+
+
+@bug(Rescues("Q13", rescues.rolled_back_voters), Rescues("Q13", rescues.rollback_beside_slow_voter))
+def a_rescue_waits_for_rolled_back_voters(patch):
+    patch.setattr(Surveyor, "_rolled_back", lambda *_: frozenset())
+
+
+@bug(Rescues("Q13", rescues.rolled_back_voters))
+def a_rescue_starts_from_a_rolled_back_ledger_beside_an_intact_one(patch):
+    patch.setattr(Census, "decisive_rollbacks", lambda *_: [])

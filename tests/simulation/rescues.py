@@ -15,6 +15,7 @@ and repeated much later. Only the agents' reports on their quorum and their work
     Q10 a waiter outlasts a rescue and starts once its node has joined, but exits if two clusters stay apart
     Q11 if no voter survives, new work outlasts a default lease, and a waiter one as long as its own
     Q12 a rescue waits until Serf shows each dead holder as failed, but not for a live one without an agent
+    Q13 a rescue does not wait for rolled-back voters, but names them, and succeeds once they have new ledgers
 """
 
 import random
@@ -33,6 +34,7 @@ from polity_cli.consensus.messages import NO_POLITY
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.quorum import QuorumPercentage
 from polity_cli.consensus.rescue import RESCUE_RULE
+from polity_cli.consensus.rollback import serial_entry
 from polity_cli.consensus.tenure import VOTER_LIST
 from polity_cli.consensus.voter_list import Enrolled
 from polity_cli.errors import TwoPolities, Unfit
@@ -40,6 +42,7 @@ from polity_cli.membership.group_rescue import coordinator, notes
 from polity_cli.membership.group_rescue.follower import RescueFollower
 from polity_cli.membership.group_rescue.survey import Surveyor
 from polity_cli.membership.log_copier import LogCopier
+from polity_cli.membership.voters import read_voter_status
 from polity_cli.operations import rescue_wait
 from polity_cli.operations.reconfigure import reconfigure
 from polity_cli.run import reasons
@@ -140,7 +143,8 @@ class _Group(SessionCluster):
 
     def affiliation(self, node):
         me = self.ledger(node).me()
-        heard = {self.ledger(other).me().voter for other in self.up if self.reaches(node, other)}
+        intact = [other for other in self.up if not self.ledger(other).is_rolled_back(b"")]
+        heard = {self.ledger(other).me().voter for other in intact if self.reaches(node, other)}
         has_quorum = me.polity != NO_POLITY and self.list_of(node).is_quorum(heard)
         return Affiliation(
             me.polity,
@@ -484,6 +488,61 @@ def unnoticed_holder(group):
         raise Violation(f"Q12: the rescuers are {group.rescuers}, and n6 is {status}")
 
 
+def _roll_back(group, *nodes):
+    """Show these voters a serial number that their ledgers have lost."""
+    for node in nodes:
+        me = group.ledger(node).me()
+        assert group.ledger(node).is_rolled_back(serial_entry((node, me.voter), me.serial + 1))
+
+
+def _refusal_of_rescue(group, node):
+    """Return the message and the hint of a rescue that must refuse without waiting."""
+    waits, refusals = [], []
+
+    def rescue(session):
+        surveyor = Surveyor(notes.NoteStore(group.settings(node), node), session)
+        command = coordinator.RescueCoordinator(
+            surveyor, rng=group.rng, stop=_Patient(), on_wait=waits.append
+        )
+        try:
+            command.run(Deadline(10))
+        except Unfit as refusal:
+            refusals.append(f"{refusal}; {refusal.hint}")
+
+    group.do(node, rescue)
+    if waits or not refusals or "rolled back" not in refusals[0]:
+        raise Violation(f"Q13: the rescue on {node} has waited for {waits}, and refused with {refusals}")
+    return refusals[0]
+
+
+def rolled_back_voters(group):
+    """n2 returns from a backup, and n3 is lost or does the same. Their operator follows each hint."""
+    group.permanent = group.chance.choice([set(), set(VOTERS)])
+    restored = group.chance.choice([["n2"], ["n2", "n3"]])
+    group.kill(*{"n3"}.difference(restored))
+    _roll_back(group, *restored)
+    group.do("n2", lambda session: read_voter_status(session, deadline=Deadline(5)))
+    hints = _refusal_of_rescue(group, "n2"), _refusal_of_rescue(group, "n1")
+    if "on n1 instead" not in hints[0] or f"on {', '.join(restored)}, disable" not in hints[1]:
+        raise Violation(f"Q13: the hints are {hints}")
+    for node in restored:
+        _empty(group.ledger(node), group.rng.id())
+    group.do("n1", group.rescue)
+    if group.rescuers != ["n1"]:
+        raise Violation("Q13: the rescue fails although the rolled-back ledgers are gone")
+
+
+def rollback_beside_slow_voter(group):
+    """n2 was rolled back, but n1 and the unreachable n3 may still be a quorum."""
+    _roll_back(group, "n2")
+    group.cuts = {frozenset({node, "n3"}) for node in group.up}
+    group.down.add("n3")
+    waits = []
+    group.do("n1", partial(group.rescue, timeout_s=10, on_wait=waits.append))
+    if group.rescuers or not waits or any("shows n3 as alive" not in reason for reason in waits):
+        raise Violation(f"Q13: the rescuers are {group.rescuers}, after waiting for {waits}")
+
+
 def _run_job(role, slot, session, **ending):
     session.elect(role, slot=slot, leased=True)
     if ending:
@@ -680,6 +739,8 @@ SEEDS = {
     permanent_voter: 2,
     permanent_quorum: 5,
     unnoticed_holder: 2,
+    rolled_back_voters: 5,
+    rollback_beside_slow_voter: 1,
     concurrent: 8,
     stalled: 10,
     overtaken_survey: 1,

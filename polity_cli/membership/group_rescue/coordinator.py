@@ -9,9 +9,11 @@ from polity_cli.config.duration import DEFAULT_LEASE_S
 from polity_cli.consensus import group_rescue as rules
 from polity_cli.consensus import rescue as ledger_rules
 from polity_cli.consensus.group_rescue import AnnouncedRescue, Census
+from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.machine import Randomness
 from polity_cli.consensus.messages import Register, RunningLease
 from polity_cli.consensus.places import is_place
+from polity_cli.consensus.rollback import rollback_problem
 from polity_cli.consensus.tenure import check_role
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.consensus.work_locks import lock_of
@@ -120,6 +122,7 @@ class RescueCoordinator:
                 hint="start `polity agent` there, which may restore the quorum. If that is impossible, stop "
                 f"Serf there too, {_AGAIN}",
             )
+        _check_no_rollbacks(census, old, self._node)
 
     def _check_serf_knows_losses(self, census: Census, registers: Mapping[str, Register]) -> None:
         """Wait for Serf to notice each dead holder. Otherwise `pending_steps` would omit its roles."""
@@ -274,6 +277,26 @@ def _quorum_error(census: Census, cluster_id: bytes, node: str) -> Unfit:
         problem = f"another cluster on this Serf network has a quorum of its voters ({voters})"
         hint = f"to see what {node} would lose by joining that cluster, run `polity dissolve`"
     return Unfit(f"nothing was changed: {problem}", hint=hint)
+
+
+def _check_no_rollbacks(census: Census, old: VoterList, node: str) -> None:
+    """Refuse beside voters that look like a quorum, but can never vote again. Waiting would not help."""
+    rolled_back = census.decisive_rollbacks(old)
+    responding = census.responding(old)
+    live = {entry.node for entry in old.voters if entry.voter in responding or entry.node in census.silent}
+    intact = sorted(live.difference(rolled_back))
+    others = [name for name in rolled_back if name != node]
+    if node in rolled_back and intact:
+        hint = (
+            f"run this command on {intact[0]} instead, which may have newer votes. If that is impossible, "
+            f"stop Serf there, {_AGAIN}"
+        )
+    elif others:
+        hint = f"on {', '.join(others)}, {REPLACE_LEDGER}. Then run this command again"
+    else:
+        return  # if this node's own ledger is the only one, an old state is better than none
+    problem, _ = rollback_problem(rolled_back)
+    raise Unfit(f"nothing was changed: {problem}", hint=hint)
 
 
 def _other_rescue(node: str = "") -> _NotYet:

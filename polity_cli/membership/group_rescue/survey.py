@@ -12,7 +12,7 @@ from polity_cli.client.session import Session
 from polity_cli.client.sightings import is_quorum_heard
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.consensus.group_rescue import Census, RescueNotes, Survivor, replaced_clusters
-from polity_cli.consensus.voter_list import VoterList
+from polity_cli.consensus.voter_list import Enrolled, VoterList
 from polity_cli.membership.group_rescue.notes import NoteStore
 from polity_cli.membership.rescue import SurvivorLogs, all_registers
 from polity_cli.operations.ping import is_unreachable
@@ -21,6 +21,7 @@ from polity_cli.operations.remote_ledgers import (
     ask_repeatedly,
     identify_directly,
     identify_through_serf,
+    is_rolled_back,
     read_ledger,
     read_logs,
 )
@@ -114,7 +115,8 @@ class Surveyor:
         remembered = {name for reply in replies.values() for name in reply.replaceable}
         replaceable = replaceable_in(self.members(), remembered)
         silent = self.alive() - survivors.keys()
-        return Census(survivors, frozenset(silent), frozenset(replaceable)), incomplete
+        census = Census(survivors, frozenset(silent), frozenset(replaceable))
+        return census._replace(rolled_back=self._rolled_back(census)), incomplete
 
     def identify(self, nodes: Collection[str]) -> dict[str, Survivor]:
         """Return the voter ID and the voter list of this node, and of those `nodes` whose agents answer."""
@@ -125,6 +127,7 @@ class Surveyor:
     def hears_quorum(self, census: Census, voter_list: VoterList) -> bool:
         """Return whether a quorum is alive. Asks the agents, as Serf ignores a voter with a new address."""
         answers = {node: survivor.voter for node, survivor in census.survivors.items()}
+        answers |= {entry.node: b"" for entry in census.rolled_back}  # like a node that has lost its ledger
         return self._session is not None and is_quorum_heard(self._session, voter_list, answers)
 
     def extract(self, node: str, voter_list: VoterList) -> LedgerExtract | None:
@@ -145,6 +148,15 @@ class Surveyor:
             for role, log in read_logs(self._session, nodes, cluster_id, roles, deadline):
                 logs[role].append(log)
         return logs
+
+    def _rolled_back(self, census: Census) -> frozenset[Enrolled]:
+        """Return the rolled-back voters, except those whose nodes are down or have a new ledger."""
+        if self._session is None:
+            return frozenset()
+        live = {Enrolled(survivor.voter, node) for node, survivor in census.survivors.items()}
+        for voter_list in census.clusters.values():
+            live.update(entry for entry in voter_list.voters if entry.node in census.silent)
+        return frozenset(entry for entry in live if is_rolled_back(self._session, entry))
 
     def _affiliations(self, nodes: set[str]) -> dict[str, Affiliation]:
         if self._session is None:
