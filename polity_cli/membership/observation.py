@@ -132,6 +132,12 @@ def verified_change(
                 facts = _with_identity(session, facts, node, voter_status.voter_list, deadline)
             elif node not in facts.replaceable and _is_departure_in_doubt(session, node, facts.absent[node]):
                 facts = facts._replace(absent={**facts.absent, node: Absence(MemberStatus.FAILED, 0.0)})
+            elif settings.strike_failed_after_s is not None and _is_failed_only_in_serf(
+                session, facts, node, deadline
+            ):
+                facts = facts._replace(
+                    absent={name: each for name, each in facts.absent.items() if name != node}
+                )
     return change
 
 
@@ -178,6 +184,14 @@ def _with_identity(
     if page is not None and page.polity in (NO_POLITY, voter_list.polity):
         responding[spare] = page.voter
     return facts._replace(responding=responding)
+
+
+def _is_failed_only_in_serf(session: Session, facts: VoterFacts, node: str, deadline: Deadline) -> bool:
+    """Return whether a voter answers although Serf shows it as failed. A roll call does not wait for it."""
+    if node not in facts.absent or facts.absent[node].status == MemberStatus.LEFT:
+        return False
+    page = identify(session, node, deadline)
+    return page is not None and facts.voters.node_of(page.voter) == node
 
 
 def _is_departure_in_doubt(session: Session, node: str, absence: Absence) -> bool:

@@ -227,16 +227,21 @@ def test_a_permanent_voter_that_serf_has_forgotten_is_removed_only_if_a_quorum_s
     assert change(group, settings=settings) == expected
 
 
-def test_a_permanent_voter_that_serf_shows_as_failed_stays_while_it_answers(scripted_group):
-    group = scripted_group(4)
-    group.tags = {node: {"auto": ""} for node in group.voters()}
-    answering = answering_voters(group.session("n1"), deadline=Deadline(15))
-    group.kill("n4")
-    settings = ReconcileSettings(strike_failed_after_s=10)
+@pytest.mark.parametrize("is_permanent", [True, False])
+def test_a_voter_that_serf_shows_as_failed_stays_while_it_answers(scripted_group, is_permanent):
+    group = with_agents(scripted_group(4))
+    if is_permanent:
+        group.tags = {node: {"auto": ""} for node in group.voters()}
+    settings = ReconcileSettings(strike_failed_after_s=10, explicit={"strike_failed_after_s"})
+    observe(group)
+    group.status["n4"] = "failed"
+    group.faults = [Slow("n4", 0.2)]  # the roll call is over by then
+    assert change(group, settings=settings) is None
+    group.add("n4", MemoryLedger(b"new-disk"))
+    group.status["n4"] = "failed"
     assert change(group, settings=settings) == ((), {"n4"})
-    assert not observation.verified_change(
-        group.session("n1"), observe(group), answering, settings, Deadline(15)
-    )
+    group.kill("n4")
+    assert change(group, settings=settings) == ((), {"n4"})
 
 
 def test_a_node_notices_that_its_own_ledger_was_replaced(group):
