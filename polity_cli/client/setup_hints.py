@@ -5,6 +5,7 @@ from collections.abc import Collection
 from polity_cli.consensus.shell import shell_word
 from polity_cli.system.programs import which
 from polity_cli.transport.port import Node
+from polity_cli.wire.voter_list_codec import MAX_VOTERS
 
 JOIN_HINT = (
     "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "
@@ -24,10 +25,18 @@ def missing_voters_hint(members: Collection[Node]) -> str:
     A single-voter cluster is suggested only if Serf knows no other node, and with a warning: a node that has
     lost both its ledger and its peers looks the same.
     """
+    voters = sum(node.is_live_voter for node in members)
+    if voters > MAX_VOTERS:
+        return f"a new cluster can start with at most {MAX_VOTERS} nodes; `polity doctor` shows what to do"
     if any(node.expects and not node.auto for node in members):
         return JOIN_HINT
     if expected := max((node.expects for node in members), default=0):
-        if sum(node.is_live_voter for node in members) >= expected:
+        if expected > MAX_VOTERS:
+            return (
+                f"with an --expect above {MAX_VOTERS}, the agents only join a cluster. If none exists yet, "
+                "run `polity found --expect 3` once three agents are up, and only then start the others"
+            )
+        if voters >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
         start = f"polity agent --vote --detach --expect {shell_word(str(expected))}"
         return f"start `{start}` on more nodes. {demo_hint()}"

@@ -15,7 +15,7 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.membership.auto_bootstrap import second_cluster_error
-from polity_cli.membership.bootstrap import blocked_bootstrap, bootstrap_error
+from polity_cli.membership.bootstrap import blocked_bootstrap, bootstrap_error, too_many_voters_error
 from polity_cli.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.operations.existing_cluster import find_existing_cluster
 from polity_cli.operations.reports import read_reports
@@ -129,6 +129,8 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
     if existing := find_existing_cluster(session, Deadline(_TIMEOUT_S)):
         refusal = second_cluster_error(existing, session)
         return Finding("electorate", FAIL, str(refusal), refusal.hint)
+    if too_many := too_many_voters_error(members, session.namespace):
+        return Finding("electorate", FAIL, str(too_many), too_many.hint)
     if blocked := blocked_bootstrap(session):
         failure = bootstrap_error(blocked, status, session.namespace)
         return Finding("electorate", FAIL, str(failure), failure.hint)

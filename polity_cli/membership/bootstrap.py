@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from polity_cli.client.session import Session
 from polity_cli.client.setup_hints import missing_voters_hint
+from polity_cli.config.settings import namespace_option
 from polity_cli.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.consensus.quorum import QuorumRule, SimpleMajority
@@ -78,11 +79,8 @@ def bootstrap_cluster(
     if rule is None and planned:
         rule = rule_for(min(planned, len(candidates)))
     rule = rule or default_rule or rule_for(len(candidates))
-    if len(candidates) > voter_list_codec.MAX_VOTERS:
-        raise BadInput(
-            f"{len(candidates)} nodes have the voter tag, but the maximum is {voter_list_codec.MAX_VOTERS}",
-            hint="remove the tag from some nodes; they can still hold roles",
-        )
+    if refusal := too_many_voters_error(members, session.namespace):
+        raise refusal
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
     names = [node.name for node in candidates]
     automatic = automatic and not has_plan(members) and any(node.auto for node in candidates)
@@ -95,6 +93,34 @@ def bootstrap_cluster(
     return record_of_others(session, deadline), False
 
 
+def too_many_voters_error(members: Iterable[Node], namespace: str) -> BadInput | None:
+    """Return the error for a bootstrap whose voters would not fit on a voter list, or None if they fit."""
+    candidates = future_voters(members)
+    most = voter_list_codec.MAX_VOTERS
+    if len(candidates) <= most:
+        return None
+    option = namespace_option(namespace)
+    # An agent restores a deleted tag. And if the cluster forms early, a leave hands the node's vote over.
+    hint = (
+        f"run `polity leave{option}` on all but three nodes, then `polity found --expect 3{option}` on one "
+        f"of those three, and then `polity leave --cancel{option}` on the others"
+    )
+    if sum(not node.auto for node in candidates) > most:
+        hint = (
+            f"on all but five nodes, remove the tag {namespace}=voter from Serf's configuration and restart "
+            f"Serf; they can still hold roles. Then run `polity found --expect 3{option}`"
+        )
+    if failed := [node.name for node in candidates if node.status == MemberStatus.FAILED]:
+        hint += (
+            f". First remove any node that is permanently down, such as {failed[0]}, with "
+            "`serf force-leave -prune NODE`"
+        )
+    return BadInput(
+        f"{len(candidates)} nodes have the voter tag, but a new cluster can start with at most {most}",
+        hint=hint,
+    )
+
+
 def blocked_bootstrap(session: Session) -> BootstrapOutcome | None:
     """Return how the next attempt would fail, if a bootstrap has begun and is known to be blocked."""
     return predict_failure(session, tuple(sorted(node.name for node in future_voters(session.members()))))
@@ -103,7 +129,7 @@ def blocked_bootstrap(session: Session) -> BootstrapOutcome | None:
 def _await_voters(
     session: Session, expect: int | None, rule: QuorumRule | None, deadline: Deadline
 ) -> tuple[Node, ...]:
-    """Return Serf's members once enough of them have the voter tag, or raise FoundingRefused.
+    """Return Serf's members once enough or too many of them have the voter tag, or raise FoundingRefused.
 
     This waits only if Serf has enough nodes, since some of them may just be starting their agents.
     """
@@ -114,7 +140,7 @@ def _await_voters(
             # A cluster of one or two voters must be asked for explicitly. None of them may ever fail, and a
             # node that has lost its ledger and sees no others must not bootstrap a second cluster.
             expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
-            if len(candidates) >= expected:
+            if len(candidates) >= expected or len(candidates) > voter_list_codec.MAX_VOTERS:
                 return members
             wait.what = agents_so_far(len(candidates), expected)
             if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):

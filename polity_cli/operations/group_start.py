@@ -20,6 +20,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.direct import MEMBERS_CACHE_S
 from polity_cli.transport.port import ANSWER_S
+from polity_cli.wire.voter_list_codec import MAX_VOTERS
 
 _LONGEST_WAIT_S = 60.0
 """By then, several agents have had their turn."""
@@ -114,4 +115,7 @@ def _agents_can_bootstrap(session: Session) -> bool:
     """Return whether the agents will bootstrap, at the latest when those on the other nodes have started."""
     members = session.members()
     alive = [node for node in members if node.status == MemberStatus.ALIVE]
-    return all_await_cluster(members) and len(alive) >= max(node.expects for node in alive)
+    if not all_await_cluster(members):
+        return False
+    expected = max(node.expects for node in alive)
+    return expected <= len(alive) and max(expected, sum(node.votes for node in alive)) <= MAX_VOTERS

@@ -52,7 +52,8 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     type=int,
     metavar="N",
     help="With --vote: bootstrap a new cluster as soon as N such agents are up, and never with fewer. N must "
-    "be at least 3, and more than half of the nodes that start together.",
+    f"be at least 3, and more than half of the nodes that start together. With more than {MAX_VOTERS} nodes, "
+    "first start three, and run `polity found --expect 3`.",
 )
 @click.option(
     "--zone",
@@ -194,11 +195,6 @@ def _check_expect(expect: int, vote: bool) -> None:
         raise BadInput(
             f"--expect must be at least {FEWEST_VOTERS}, because a smaller cluster survives no failure",
             hint="for a smaller cluster, omit --expect and see `polity found --help`",
-        )
-    if expect > MAX_VOTERS:
-        raise BadInput(
-            f"--expect must be at most {MAX_VOTERS}, the largest number of nodes in a bootstrap",
-            hint="start the other nodes later, or without --vote",
         )
 
 
