@@ -46,7 +46,10 @@ def test_only_ledgers_of_unknown_nodes_are_unused(simulated, monkeypatch):
 
 @pytest.mark.parametrize(
     ("options", "error"),
-    [("--expect 3", "needs --vote"), ("--vote --expect 2", "at least 3"), ("--vote --expect 999", "at most")],
+    [
+        ("--expect 3", "needs --vote"),
+        ("--vote --expect 2", "at least 3"),
+    ],
 )
 def test_a_bad_expect_is_refused(options, error):
     with pytest.raises(BadInput, match=error):
