@@ -43,11 +43,11 @@ def may_become_large(members: Collection[Node]) -> bool:
 
 
 def awaits_cluster(node: Node) -> bool:
-    """Return whether this is a newcomer with --expect.
+    """Return whether this is a newcomer with --expect, even one that has begun to leave.
 
     That option's tag is deleted in a cluster, whereas NO_CLUSTER stays if the cluster's label does not fit.
     """
-    return node.is_live_voter and node.auto == NO_CLUSTER and node.expects > 0
+    return node.is_live_voter and node.auto in (NO_CLUSTER, LEAVING) and node.expects > 0
 
 
 def all_await_cluster(members: Collection[Node]) -> bool:
