@@ -19,6 +19,24 @@
     #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
     #   polity_adopt_on: db2                                     the copy to keep if a service runs on several hosts
   tasks:
+    - name: Look for your own notification settings
+      ansible.builtin.shell: >-
+        sed '/^# BEGIN ANSIBLE MANAGED/,/^# END ANSIBLE MANAGED/d' /etc/polity/polity.toml |
+        grep -Eq '^\s*(\[\s*notify\s*\]|notify\s*[.=])'
+      when: polity_notify_url is defined
+      check_mode: false
+      register: own_table
+      changed_when: false
+      failed_when: false
+
+    # A second table would make the file invalid.
+    - name: Check that the notification settings can be added
+      ansible.builtin.assert:
+        that: own_table.rc != 0
+        fail_msg: /etc/polity/polity.toml already has a [notify] table. Remove it, or omit polity_notify_url for this host.
+        quiet: true
+      when: polity_notify_url is defined
+
     # A renamed node loses its vote, so only a new node gets its inventory name. The first dry run fails if Serf has
     # another name from its own configuration, and the second if the host is a clone of a node.
     - name: Try the setup with and without the inventory name
@@ -102,7 +120,6 @@
         block: |
           [notify]
           url_file = "/etc/polity-notify-url"
-        validate: polity serf-config --config %s # fails if you have written a [notify] table yourself
       when: polity_notify_url is defined
       register: notifications
 

@@ -223,6 +223,22 @@ def test_check_mode_reports_the_changes_of_the_next_run(site: Site, first: Play)
     assert (again.code, again.changes()) == (0, []), again.said
 
 
+def test_own_notifications_stop_the_play_and_other_settings_do_not(new_site: Sites) -> None:
+    site = prepared_site(new_site)
+    db2, path = site["db2"], "/etc/polity/polity.toml"
+    settings = 'rpc_auth_file = "token"\n'  # relative, so it cannot be read beside a temporary copy
+    db2.install("/etc/polity/token", "secret\n", mode=0o600)
+    db2.install(path, f'{settings}[notify]\nexec = "cat"\n')
+    for options in (["--check"], []):
+        play = Play(site, *options)
+        assert (play.count("failed"), play.changes()) == ([0, 1, 0], []), play.said
+        assert "already has a [notify] table" in play.said
+
+    db2.install(path, f"{settings}# [notify]\n")
+    play = Play(site, polity_services=[], polity_jobs=[])
+    assert (play.code, play.changed("Configure notifications")) == (0, 3), play.said
+
+
 def test_existing_nodes_keep_their_names_and_hosts_may_differ(new_site: Sites) -> None:
     site = prepared_site(new_site)
     db1, db2, db3 = site.hosts
