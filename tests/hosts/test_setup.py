@@ -226,6 +226,23 @@ def test_a_voter_is_renamed_only_while_the_quorum_can_do_without_it(hosts):
 
 
 @pytest.mark.release
+@pytest.mark.timeout(400)
+def test_new_node_is_not_refused_although_the_quorum_needs_the_old_name(hosts):
+    db1, db2, db3 = hosts
+    db3.do("systemctl stop polity serf")
+    db2.do("sed -i '/node_name/s/db2/other/' /etc/serf/polity-node.json")
+    assert "refusing to rename db2 to other" in refusal(db2, f"{JOIN} --dry-run", 8)
+    db2.do(f"{JOIN} --new-node --dry-run")
+
+    db2.do("sed -i '/node_name/s/other/db2/' /etc/serf/polity-node.json")
+    db2.do("ip address delete 10.0.0.2/24 dev eth0; ip address add 10.0.0.12/24 dev eth0")
+    done = db2.run(f"{JOIN} --new-node --name other --timeout 5", timeout_s=90)  # it finds no quorum
+    assert "moved the files of db2" in done.stderr, done
+    assert "warning: could not ask" not in done.stderr
+    wait_for(lambda: "other" in db1.do("serf members -status alive"), 60, "the new node to join Serf")
+
+
+@pytest.mark.release
 def test_the_only_voter_keeps_its_name(site_of):
     site = site_of(1)
     install_unit(site)
