@@ -7,6 +7,8 @@ Tickets are even; a waiter leaves by writing the next odd term with a duration o
 The queue only determines when a process requests the role. An incorrect queue affects latency and fairness,
 but never safety.
 
+A waiting pause has a place too, under the pseudo-node PAUSED (`maintenance/pause_place.py`).
+
 A standby whose `only_if` fails has no place. It records the reason in a second, purely informational queue.
 """
 

@@ -27,6 +27,7 @@ from polity_cli.maintenance.moved_services import MovedServices
 from polity_cli.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
+from polity_cli.maintenance.wording import HOW_TO_MARK_A_SERVER, why_lock_is_awaited
 from polity_cli.run import reasons
 from polity_cli.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.run.holding.known_locks import KnownLocks
@@ -73,6 +74,8 @@ class MoveDeferred(NamedTuple):
     """The role was not recalled. `why` is worded to follow its name."""
 
     why: str
+    is_lock: bool = False
+    needs_standby: bool = False
 
 
 class Evacuation:
@@ -190,7 +193,7 @@ class Evacuation:
     ) -> Obstacle | EvacuationEnd:
         """Move the first role that can move. If none can, return what each of them is waiting for."""
         view = View(tenures)
-        wait_reasons = []
+        deferred: dict[str, MoveDeferred] = {}
         elected = []
         for role, tenure in held.items():
             kind = view.kind_of(role)
@@ -198,15 +201,23 @@ class Evacuation:
                 result = self._move(session, role, kind, tenures)
                 if isinstance(result, RoleRecalled):
                     return Obstacle(f"{result.role} is moving off {self._node}")
-                wait_reasons.append(f"{role} {result.why}")
+                deferred[role] = result
             elif _has_command(session, role, tenure):
-                wait_reasons.append(f"{role} is still running")
+                deferred[role] = MoveDeferred("is still running")
             else:
                 elected.append(role)
-        if not wait_reasons:
+        if not deferred:
             return self._refuse_elected(session, elected)
+        return self._describe_wait(deferred)
+
+    def _describe_wait(self, deferred: Mapping[str, MoveDeferred]) -> Obstacle:
         wording = self.services.wording
-        return Obstacle(f"{wording.state}, but {'; '.join(wait_reasons)}", wording.wait_hint)
+        causes = "; ".join(f"{role} {move.why}" for role, move in deferred.items())
+        text = f"{wording.state}, but {causes}"
+        if any(move.is_lock for move in deferred.values()):
+            text += f". {HOW_TO_MARK_A_SERVER}"
+        needs_standby = any(move.needs_standby for move in deferred.values())
+        return Obstacle(text, wording.standby_hint if needs_standby else wording.wait_hint)
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | EvacuationEnd:
         """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
@@ -237,15 +248,18 @@ class Evacuation:
         if tenure.slot != tenure.after_slot:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
         if self._must_finish(kind):
-            return MoveDeferred("is still running")
+            if kind is Kind.JOB:
+                return MoveDeferred("is still running")
+            return MoveDeferred("is still running, and is allowed to finish as a lock", is_lock=True)
         if kind is not Kind.SERVICE and self._locks.must_wait(session, role, tenure):
-            return MoveDeferred("is still running")
+            why = why_lock_is_awaited(is_known=self._locks.is_known(role, tenure))
+            return MoveDeferred(f"is still running, {why}", is_lock=True)
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return MoveDeferred(_why_waiting(wait))
         confirmation = self._confirmations.setdefault(role, StandbyConfirmation(role))
         if not confirmation.poll_for_ready_standby(session, view):
-            return MoveDeferred(confirmation.obstacle)
+            return MoveDeferred(confirmation.obstacle, needs_standby=not confirmation.nodes)
         del self._confirmations[role]
         if kind is Kind.SERVICE:
             startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))

@@ -17,6 +17,7 @@ from polity_cli.consensus.uses import Kind
 from polity_cli.consensus.work_locks import lock_of
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.hints import ITS_COMMAND, WAIT_LONGER, Hint
+from polity_cli.maintenance.pause_place import PausePlace
 from polity_cli.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.maintenance.refusals import enforce
 from polity_cli.maintenance.retry_loop import (
@@ -27,6 +28,7 @@ from polity_cli.maintenance.retry_loop import (
     operation_deadline,
     tenure_or_raise,
 )
+from polity_cli.maintenance.wording import HOW_TO_MARK_A_SERVER, why_lock_is_awaited
 from polity_cli.operations.drains import check_unreserved
 from polity_cli.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.run import disk_pins, pins, reasons
@@ -63,6 +65,7 @@ class Pause:
         self._force = force
         self._dead_runs = DeadRunDetector()
         self._locks = KnownLocks()
+        self._place = PausePlace()
         self._already_paused: set[str] = set()
         """The seats that another command has paused."""
 
@@ -70,14 +73,17 @@ class Pause:
         """Return when no command of the role runs or can start. Raises PolityError.
 
         A busy lock is vacant for only milliseconds, which polling would miss. With `client`, the pause is
-        notified of each release, like the waiters.
+        notified of each release, like the waiters, and gives up its place in their queue at the end.
         """
         retry_loop.until(self._prepare)
         if client is None:
             retry_loop.until(self._pause_seats)
         else:
-            with closing(client.follow(self._node, [self.role], Stop())) as follower:
-                retry_loop.until(self._pause_seats, follower)
+            try:
+                with closing(client.follow(self._node, [self.role], Stop())) as follower:
+                    retry_loop.until(self._pause_seats, follower)
+            finally:
+                self._place.leave(client)
         try:
             retry_loop.until(self._await_commands)
         except Pinned:
@@ -118,18 +124,26 @@ class Pause:
                 return Obstacle(f"{self.role} is not paused: {wait.text}", hint=WAIT_LONGER)
         return None
 
-    def _runs_indefinitely(self, session: Session, seat: str, held: Tenure) -> bool:
-        """Return whether the role is a service.
+    def _why_waiting(self, session: Session, seat: str, held: Tenure) -> str | None:
+        """Return why the holder's work should finish first, or None if it is a service, which never does.
 
         A server in a plain block records no use, so a role with waiters also counts, unless it is known to be
         a job or a lock.
         """
+        running = f"it is still running on {held.holder}"
+        if held.slot != held.after_slot:
+            return f"{running} for the slot {held.slot}"
         kind = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
-        if kind in (Kind.SERVICE, Kind.JOB):
-            return kind is Kind.SERVICE
+        if kind is Kind.SERVICE:
+            return None
+        if kind is Kind.JOB:
+            return running
         if self._locks.must_wait(session, seat, held):
-            return False
-        return bool(waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role))
+            why = why_lock_is_awaited(is_known=self._locks.is_known(seat, held))
+            return f"{running}, {why}. {HOW_TO_MARK_A_SERVER}"
+        if waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role):
+            return None
+        return f"{running}, and is allowed to finish as a lock with no waiters. {HOW_TO_MARK_A_SERVER}"
 
     def _pause_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
@@ -153,17 +167,17 @@ class Pause:
     def _pause_held_seat(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
         """Pause a seat that a node holds, unless its work should finish first."""
         reason = self._reason
-        has_slot = held.slot != held.after_slot
-        if is_held_by_run(session, seat, held, operation_deadline()) and (
-            has_slot or not self._runs_indefinitely(session, seat, held)
-        ):
+        is_of_a_run = is_held_by_run(session, seat, held, operation_deadline())
+        if is_of_a_run and (why := self._why_waiting(session, seat, held)):
             if self._dead_runs.has_lapsed(session, seat, held, operation_deadline()):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:
-                slot = f" for the slot {held.slot}" if has_slot else ""
+                # Once seat 1 is paused, the waiters request no other seat.
+                if seat == self.role and self._locks.is_known(seat, held):
+                    self._place.keep(session, seat)
                 return Obstacle(
-                    f"{seat} is not paused: it is still running on {held.holder}{slot}",
+                    f"{seat} is not paused: {why}",
                     hint=WAIT_LONGER
                     + Hint(", or stop it now with --force", for_library=", or stop it now with force=True"),
                 )

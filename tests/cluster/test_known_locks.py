@@ -1,5 +1,6 @@
 """A drain or a pause lets a holder finish if it is known to be a lock, although another node is waiting."""
 
+import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from math import inf
@@ -7,8 +8,11 @@ from math import inf
 import pytest
 
 from polity_cli import ElectionAborted, StillWorking
+from polity_cli.consensus.tenure import PAUSED
 from polity_cli.devcluster import wait_for
+from polity_cli.operations.waiters import queue_of
 from polity_cli.run.holding.known_locks import KnownLocks
+from polity_cli.system.clock import Deadline
 from tests.cluster.holds import nodes as nodes
 from tests.cluster.holds import polities as polities
 from tests.cluster.holds import role as role
@@ -48,10 +52,40 @@ def test_a_pause_does_not_interrupt_a_decorated_function(nodes, polities, role):
     def work():
         with running(nodes.nodes[1], role, "--wait-for", "600", "--", "true"):
             wait_for(lambda: "n2" in waiting(nodes.nodes[2], role), WAIT_LIMIT_S, "n2 to wait")
-            with pytest.raises(StillWorking, match="is not paused: it is still running on n1"):
+            with pytest.raises(StillWorking, match=r"still running on n1, .* as a lock\. .*`service=True`"):
                 polities[2].pause(role, timeout_s=1)
 
     work()
+
+
+def test_a_drain_explains_a_lock_and_asks_for_no_standby(nodes, polities, role):
+    n1, n2, n3 = nodes.nodes
+    with polities[0].hold(role, wait=60), running(n2, role, "--wait-for", "600", "--", "true"):
+        wait_for(lambda: "n2" in waiting(n3, role), WAIT_LIMIT_S, "n2 to wait")
+        try:
+            stderr = n3.polity("drain", n1.name, "--timeout", "3").stderr
+        finally:
+            polities[2].undrain(n1.name)
+    at_once, error = (line for line in stderr.splitlines() if "marks it as a lock" in line)
+    assert at_once.startswith("polity: waiting:")
+    assert all("`service=True`" in line and "`--wait` and `--lease`" in line for line in (at_once, error))
+    assert "standby" not in stderr.replace(role, "")
+
+
+def test_a_waiting_pause_is_queued_but_is_no_standby(nodes, polities, role):
+    def queued():
+        with polities[1]._session() as session:
+            return [place.node for place in queue_of(session, role, deadline=Deadline(5)).places]
+
+    with polities[0].hold(role, wait=60), nodes.nodes[2].popen("pause", role) as pause:
+        try:
+            wait_for(lambda: queued() == [PAUSED], WAIT_LIMIT_S, "the place")
+            for options in ((), ("--cached",)):
+                assert (
+                    json.loads(nodes.nodes[1].polity("who", role, "--json", *options).stdout)["waiting"] == []
+                )
+        finally:
+            pause.terminate()
 
 
 def test_a_pause_gets_its_turn_between_workers_that_never_rest(polities, role):

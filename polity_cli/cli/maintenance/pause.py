@@ -36,7 +36,8 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
 
     A service is stopped on every node that runs it, and its standbys keep waiting. A running job or lock is
     allowed to finish, and later scheduled runs are skipped. However, a lock that others are waiting for is
-    stopped, unless it was taken with a timeout, such as --wait-for, or by a decorated Python function.
+    stopped, unless it was taken with a timeout, such as --wait-for, or by a decorated Python function. In
+    that case, the pause goes before the waiters.
 
     The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
     only if ROLE is run by an earlier version of polity.

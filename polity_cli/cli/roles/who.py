@@ -23,7 +23,7 @@ from polity_cli.client.local import known_tenure, stored_name
 from polity_cli.client.session import Session
 from polity_cli.consensus.operation import Purpose
 from polity_cli.consensus.places import ASKER
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.consensus.tenure import PAUSED, Tenure
 from polity_cli.errors import NoQuorum, PolityError, RoleTaken, RoleUnfilled, SerfError, Unfit
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.holder_notes import holder_note, note_in_ledger
@@ -202,7 +202,7 @@ def _read_ledger(invocation: Invocation, role: str, quiet: bool) -> Answer:
 
 def _standbys_in_ledger(ledger: Ledger, role: str) -> list[str]:
     places = ledger.queue(stored_name(ledger, role)).places
-    return list(dict.fromkeys(place.node for place in places if place.node != ASKER))
+    return list(dict.fromkeys(place.node for place in places if place.node not in (ASKER, PAUSED)))
 
 
 def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:

@@ -49,6 +49,10 @@ class KnownLocks:
         answer = self._answers[key]
         return has_time if answer is None else answer
 
+    def is_known(self, seat: str, held: Tenure) -> bool:
+        """Return whether the holder's node has told `must_wait` that the holder is a lock."""
+        return self._answers.get((seat, held.term)) is True
+
 
 def _ask_holder(session: Session, seat: str, held: Tenure) -> bool | None:
     """Return whether the holder is a lock, or None if its node does not answer."""

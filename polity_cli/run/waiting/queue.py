@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import NEAREST, Place, RoleQueue
-from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.consensus.tenure import MAX_TERM, PAUSED
 from polity_cli.errors import PolityError
 from polity_cli.operations.waiters import excerpt_of, queue_of
 from polity_cli.run.run_locks import has_waiter, lock_number
@@ -101,10 +101,11 @@ class QueueView:
             self._last_read_s = -inf
 
     def position(self, session: Session) -> Position:
-        """Count the live waiters ahead, extrapolating for the unlisted ones. Raises SerfError."""
+        """Count the live waiters and pauses ahead, extrapolating for the unlisted ones. Raises SerfError."""
         if not self._ahead:
             return Position()
         status = session.status_of({place.node for place in self._ahead})
+        status[PAUSED] = MemberStatus.ALIVE
         alive = [place for place in self._ahead if status.get(place.node) == MemberStatus.ALIVE]
         here = sum(place.node == self._own.node for place in alive)
         return Position(len(alive) + self._skipped * len(alive) // len(self._ahead), here)

@@ -6,6 +6,8 @@
     D3    a drain without --force cuts no job off, and stops no service that has no fit standby
     P1    from the success of a pause until a resume begins, nothing of the role runs, on any seat
     P2    a pause without --force cuts no job off
+    P3    without faults, no waiter starts a known lock with one seat while a pause waits for it
+    P4    a pause stops no lock that has no waiter
     K     neither interrupts a lock with a timeout, unless the lock's node cannot report it
     D4    after the faults, work that waits for a nested run ends, and so does the drain that waits for it
     L     after the faults, the undrains and the resumes, the service runs again: on a node that was drained
@@ -37,6 +39,7 @@ from tests.checkers.operation import Violation
 from tests.checkers.runs import Event, Span, spans
 from tests.simulation.runs import block
 from tests.simulation.runs.maintenance_plan import (
+    LOCK,
     ROLL_CALL,
     SERVICE,
     STALLED,
@@ -60,6 +63,8 @@ if TYPE_CHECKING:
 _OPPOSITE = {Verb.DRAIN: Verb.UNDRAIN, Verb.PAUSE: Verb.RESUME}
 _RETURNS_IN_S = 180.0
 """Enough for a waiter's longest back-off, its next question about the drain, and a take-over."""
+_QUEUES_IN_S = 2.0
+"""Enough for a pause to recognise a lock and join its queue."""
 _STRAGGLERS_S = 15.0
 """Enough for a late step to take a role over from a dead run."""
 
@@ -309,9 +314,27 @@ class Maintenance(Simulation):
                             f"{promise}: {done.name} has succeeded at {done.ended_s:.3f}, "
                             f"but {span.role} runs in {span}"
                         )
+            self._evaluate_precedence(span, commands)
             for removal in self.removals:
                 if (removal.role, removal.term) == (span.role, span.term) and span.ended > removal.at_s:
                     self._evaluate_removal(removal, span, commands)
+
+    def _has_waiter(self, span: Span, since_s: float) -> bool:
+        others = (call for call in self.calls if call.name != span.run and call.plan.role == span.role)
+        return any(call.plan.wait and self._lives[call.name][1] > since_s for call in others)
+
+    def _evaluate_precedence(self, span: Span, commands: list[Span]) -> None:
+        plan = self._call_named(span.run).plan
+        is_calm = self.script.has_lock_reports and not self.schedule.incidents
+        if not (is_calm and span.role == LOCK and plan.wait):
+            return
+        locks = [it for it in commands if it.role == LOCK and self._call_named(it.run).plan.wait_for_s < inf]
+        for pause in self.operators:
+            queued_s = pause.began_s + _QUEUES_IN_S
+            has_seen_lock = any(it.began < pause.began_s and queued_s < it.ended for it in locks)
+            is_pause = (pause.order.verb, pause.order.target) == (Verb.PAUSE, LOCK)
+            if is_pause and has_seen_lock and queued_s < span.began < pause.ended_s:
+                raise Violation(f"P3: {span} has started while {pause.name} was waiting")
 
     def _evaluate_removal(self, removal: _Removal, span: Span, commands: list[Span]) -> None:
         """A service whose lease was over may start during the try, as in a take-over."""
@@ -321,6 +344,9 @@ class Maintenance(Simulation):
         is_reported = self.script.has_lock_reports or by.order.node == span.node
         if is_reported and span.role != SERVICE and self._call_named(span.run).plan.wait_for_s < inf:
             raise Violation(f"K: {by.name} has interrupted the lock {span.role} in {span}")
+        is_alone = not self._has_waiter(span, removal.tried_s)
+        if not is_drain and span.role == LOCK and is_alone and not self.schedule.incidents:
+            raise Violation(f"P4: {by.name} has stopped a lock that has no waiter, in {span}")
         if not is_drain or span.began > removal.tried_s:
             return
         drained = {

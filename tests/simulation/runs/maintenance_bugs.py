@@ -5,6 +5,7 @@ They include all bugs of the drains' model (`tests/model/drains/`).
 
 from __future__ import annotations
 
+from math import inf
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -14,7 +15,7 @@ from polity_cli.client.session import Session
 from polity_cli.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.consensus.operation import Verdict
 from polity_cli.consensus.tenure import PAUSED
-from polity_cli.maintenance import admission, departures, evacuation, node_checks, pause
+from polity_cli.maintenance import admission, departures, evacuation, node_checks, pause, pause_place
 from polity_cli.maintenance.admission import DrainAdmission
 from polity_cli.maintenance.confirmation import StandbyConfirmation
 from polity_cli.maintenance.departures import LeavingCommands
@@ -31,7 +32,7 @@ from polity_cli.run.holding import known_locks
 from polity_cli.run.run_locks import has_runner
 from polity_cli.run.stages import Permitted
 from polity_cli.run.takeover import DeadRunDetector
-from polity_cli.run.waiting import eligibility, nesting
+from polity_cli.run.waiting import eligibility, nesting, queue
 from polity_cli.system.clock import Deadline
 from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import failure_of, simulate
@@ -427,3 +428,36 @@ def a_lock_is_forgotten_when_its_agent_stops(patch: Patch) -> None:
         return shipped(self, *arguments)
 
     patch.setattr(known_locks.KnownLocks, "must_wait", must_wait)
+
+
+def busy_lock(*orders: Order, agents: bool = True, **fields) -> Script:
+    """Two nodes take turns with a lock. The first call outlasts a place that is not renewed."""
+    workers = (lock(node, 2.0, 3.0, repeats=9, rest_s=0.0, **fields) for node in ("n0", "n1"))
+    return script_of(
+        lock("n0", 1.0, 25.0, **fields), *workers, *orders, agents=agents, has_lock_reports=True, span_s=45.0
+    )
+
+
+_BUSY_LOCK = busy_lock(pause_of(LOCK, 4.0, limit_s=40.0, stalls=(Stall("elect", 0.3),)))
+
+
+@bug("P3", _BUSY_LOCK)
+def waiters_skip_the_place_of_a_pause(patch: Patch) -> None:
+    patch.setattr(queue, "PAUSED", "nobody")
+
+
+@bug("P3", _BUSY_LOCK)
+def a_pause_does_not_renew_its_place(patch: Patch) -> None:
+    patch.setattr(pause_place, "_RENEW_EVERY_S", 600.0)
+
+
+def plain_lock_after_a_known_one() -> Script:
+    """A command that does not wait gets the lock before a slow pause, whose place is still in the queue."""
+    plain = lock("n1", 6.5, 10.0, wait=False, wait_for_s=inf)
+    slow_pause = pause_of(LOCK, 3.0, limit_s=30.0, stalls=(Stall("elect", 2.0),))
+    return script_of(lock("n0", 1.0, 5.0), plain, slow_pause, has_lock_reports=True)
+
+
+@bug("P4", plain_lock_after_a_known_one())
+def the_place_of_a_pause_counts_as_a_standby(patch: Patch) -> None:
+    patch.setattr(pause_place, "PAUSED", "n2")

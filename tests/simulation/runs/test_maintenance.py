@@ -16,11 +16,13 @@ from tests.model.drains.space import Bug
 from tests.simulation.runs.maintenance import simulate
 from tests.simulation.runs.maintenance_bugs import (
     PLANTED,
+    busy_lock,
     contended_lock,
     drain_of,
     is_found,
     nested,
     pause_of,
+    plain_lock_after_a_known_one,
 )
 from tests.simulation.runs.maintenance_plan import (
     ENDLESS_S,
@@ -243,3 +245,32 @@ def test_a_timeout_does_not_turn_a_recorded_service_into_a_lock(order) -> None:
 def test_a_known_lock_is_not_awaited_after_its_node_has_crashed(order) -> None:
     steps = lock("n0", 1.0, inf), Incident(6.0, "n0", Kind.CRASH), order._replace(limit_s=30.0)
     assert simulate(script_of(*steps, has_lock_reports=True)).operators[0].has_succeeded
+
+
+@both_ways
+@both_kinds
+def test_a_pause_goes_before_the_waiters_of_a_known_lock(agents: bool, is_block: bool) -> None:
+    pause = pause_of(LOCK, 4.0, limit_s=40.0, stalls=(Stall("elect", 0.3),))
+    simulation = simulate(busy_lock(pause, agents=agents, is_block=is_block))
+    assert sum(it.began < simulation.successes(Verb.PAUSE)[0].ended_s for it in spans(simulation.events)) == 1
+
+
+def test_a_pause_keeps_its_place_when_another_one_times_out() -> None:
+    patient = pause_of(LOCK, 4.0, limit_s=40.0, stalls=(Stall("elect", 0.3),))
+    simulation = simulate(busy_lock(patient, pause_of(LOCK, 5.0, limit_s=20.5)))
+    assert [it.has_succeeded for it in simulation.operators[:2]] == [True, False]
+
+
+@pytest.mark.parametrize(("is_killed", "delay_s"), [(False, 0.5), (True, 2.0)], ids=["timeout", "killed"])
+def test_the_waiters_continue_after_a_failed_pause(is_killed: bool, delay_s: float) -> None:
+    end = [Incident(20.0, "n2", Kind.CRASH)] if is_killed else []
+    simulation = simulate(busy_lock(pause_of(LOCK, 4.0, limit_s=18.0), *end))
+    first, second, *_ = spans(simulation.events)
+    assert second.began - first.ended < delay_s
+
+
+def test_the_place_of_a_pause_stops_no_plain_lock() -> None:
+    simulation = simulate(plain_lock_after_a_known_one())
+    plain = spans(simulation.events)[1]
+    assert plain.node == "n1"
+    assert plain.began + 9.9 < plain.ended < simulation.successes(Verb.PAUSE)[0].ended_s
