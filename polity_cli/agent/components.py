@@ -1,5 +1,6 @@
 """Assembles the parts of the agent that elections do not need: locks, jobs, services and monitoring."""
 
+import errno
 import os
 import threading
 from collections import ChainMap
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, FeatureContext
 from polity_cli.agent.jobs import job_reports, output_topics
 from polity_cli.client.connect import destination
+from polity_cli.config.http import HttpSettings
 from polity_cli.config.settings import Settings
 from polity_cli.failover.service import FailoverService
 from polity_cli.membership.voter_tags import VoterTags
@@ -20,12 +22,14 @@ from polity_cli.reports.store import ReportStore
 from polity_cli.run.holding.known_locks import lock_topics
 from polity_cli.run.lender import RunFileService
 from polity_cli.run.releasing.abandoned_roles import keep_releasing
+from polity_cli.serf.connection import format_address
 from polity_cli.serf.types import Event
 from polity_cli.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
 from polity_cli.transport.exchange.host import ReportHandler
+from polity_cli.transport.exchange.listener import listen_tcp
 from polity_cli.transport.questions import Topic
 from polity_cli.wire.affiliation import Affiliation
 
@@ -76,6 +80,13 @@ class Components:
         """Known from the first `on_connected` on."""
         self._watcher: AgentWatcher | None = None
         self._http: HttpService | None = None
+        self._http_settings: HttpSettings | None = None
+        """The settings of `_http`. After a failed reload, the address may differ from the configured one."""
+        self._accepted_address: tuple[str, int] | None = None
+        """HTTP's address at start-up or after the latest successful reload. Any other has to be tested."""
+        self._refusal = ""
+        """Why the latest reload has left HTTP at its previous address, or ""."""
+        self._report_store.http_error = self._http_error
         self._failover_thread = _ComponentThread("failover", context.leaving)
         self._watch_thread = _ComponentThread("watcher", context.stopping)
         self._http_thread = _ComponentThread("http", context.stopping)
@@ -104,6 +115,7 @@ class Components:
         self._restart_failover(self._settings)
         self._restart_watcher(self._settings)
         self._restart_http(self._settings)
+        self._accepted_address = _address_of(self._settings.http)
 
     def start_inspector(self, node: str) -> threading.Thread:
         added = partial(job_reports, self._settings)
@@ -116,17 +128,17 @@ class Components:
         self._restart_notifier(self._settings, node)
         start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)
 
-    def reload(self, old: Settings) -> None:
+    def reload(self, old: Settings) -> str:
         new = self._settings
         has_other_serf = destination(old) != destination(new)
         if has_other_serf or old.roles != new.roles:
             self._restart_failover(new)
-        if has_other_serf or old.http != new.http:
-            self._restart_http(new)
+        failure = self._reload_http(new, has_other_serf=has_other_serf)
         # These two also read other files, which may have changed.
         self._restart_watcher(new)
         if self._node is not None:
             self._restart_notifier(new, self._node)
+        return failure
 
     def topics(self) -> MutableMapping[str, Topic]:
         job_output = output_topics(self._settings)
@@ -166,11 +178,61 @@ class Components:
             watcher.start()
             self._watcher = watcher
 
-    def _restart_http(self, settings: Settings) -> None:
+    def _reload_http(self, new: Settings, *, has_other_serf: bool) -> str:
+        """Apply [http], but never replace a working address by an unusable one. Return the failure, or ""."""
+        is_listening = self._http is not None and not self._http.listen_error
+        working = _address_of(self._http_settings) if is_listening else None
+        http = new.http
+        refusal = ""
+        if http is not None and _address_of(http) != (working or self._accepted_address):
+            refusal = self._test_address(http)
+        if not refusal:
+            self._accepted_address = _address_of(http)
+            outcome = ""
+        elif http is not None and working is not None:
+            http = http._replace(host=working[0], port=working[1])
+            outcome = f"It still listens at {format_address(*working)}"
+        else:
+            outcome = "It keeps trying"
+        if has_other_serf or self._http is None or http != self._http_settings:
+            self._restart_http(new._replace(http=http))
+        self._refusal = refusal if working else ""
+        if not refusal:
+            return ""
+        return (
+            f"the agent {refusal}. {outcome}, and has applied the other settings. "
+            "Correct `listen` in [http], and reload again"
+        )
+
+    def _test_address(self, http: HttpSettings) -> str:
+        """Return why HTTP cannot listen at this address, or "". This may stop the present server."""
+        try:
+            listen_tcp(http.host, http.port).close()
+        except OSError as error:
+            has_same_port = self._http_settings is not None and self._http_settings.port == http.port
+            if error.errno == errno.EADDRINUSE and has_same_port:
+                self._stop_http()  # it may be in the way itself, as 127.0.0.1 is for 0.0.0.0
+                return self._test_address(http)
+            return _cannot_listen(http, str(error.strerror or error))
+        return ""
+
+    def _http_error(self) -> str:
+        """Return why HTTP does not listen at the configured address, or "". Any thread may call this."""
+        service, http = self._http, self._http_settings
+        if service is not None and http is not None and (cause := service.listen_error):
+            return _cannot_listen(http, cause)
+        return self._refusal
+
+    def _stop_http(self) -> None:
         if self._http is not None:
             self._http.stop()
         self._http = None
+        self._http_settings = None
         self._http_thread.end(COMPONENT_STOP_TIMEOUT_S)
+
+    def _restart_http(self, settings: Settings) -> None:
+        self._stop_http()
+        self._http_settings = settings.http
         if settings.http is not None:
             from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
 
@@ -214,3 +276,11 @@ class Components:
         self._failover_thread.end(JOIN_TIMEOUT_S)  # gives the thread time to kill its `only_if` commands
         if watcher := self._watcher:
             watcher.join()
+
+
+def _address_of(http: HttpSettings | None) -> tuple[str, int] | None:
+    return None if http is None else (http.host, http.port)
+
+
+def _cannot_listen(http: HttpSettings, cause: str) -> str:
+    return f"cannot listen for HTTP at {format_address(http.host, http.port)}: {cause}"

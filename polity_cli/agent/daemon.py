@@ -244,31 +244,36 @@ class Agent:
                 self._voting_connection.wake_streams()  # so that `subscribe` does not wait for its next tick
 
     def _reload(self) -> str:
-        """Apply the current configuration. Returns the reason if it was rejected, or ""."""
+        """Apply the current configuration. Returns the reason if all or part of it was rejected, or ""."""
         with self._reloading:
             began_at = time()
             try:
                 new = self._load_settings()
                 check_reload(self._settings, new, "`polity agent`")
-                self._apply_settings(self._settings, new)
+                failure = self._apply_settings(self._settings, new)
             except PolityError as error:
                 why = f"{error}. {error.hint}" if error.hint else str(error)
                 logger.error("keeping the old configuration: %s", why)
                 return why
             self._features.on_reloaded(began_at)
-        logger.info("the configuration was reloaded")
-        return ""
+        if failure:
+            logger.error("%s", failure)
+        else:
+            logger.info("the configuration was reloaded")
+        return failure
 
-    def _apply_settings(self, old: Settings, new: Settings) -> None:
+    def _apply_settings(self, old: Settings, new: Settings) -> str:
+        """Apply all settings that can be applied. Returns what has failed, or ""."""
         self._settings = new
         self._client.settings = new
         self._maintainer.on_reload(new)
         if self._tasks is not None:
             self._tasks.tag_keeper.set_zone(new.zone)
         self._apply_log_level()
-        self._features.reload(old)
+        failure = self._features.reload(old)
         if self._own is not None and self._exchange_thread is not None:
             self._apply_direct_settings(self._own.node, self._exchange_thread)
+        return failure
 
     def _apply_log_level(self) -> None:
         set_level(self._settings.log_level)

@@ -52,8 +52,8 @@ class AgentFeatures(Protocol):
     def start_as(self, node: str) -> None:
         """Start the features that talk to other nodes."""
 
-    def reload(self, old: Settings) -> None:
-        """Replace the features whose configuration may differ from `old`."""
+    def reload(self, old: Settings) -> str:
+        """Replace the features whose configuration may differ from `old`. Return what has failed, or ""."""
 
     def stop(self) -> None: ...
 

@@ -16,7 +16,7 @@ from polity_cli.consensus.shell import shell_word
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
 from polity_cli.doctor.agent_process import check_agent_process, other_agent_user
 from polity_cli.doctor.agent_version import check_agent_version
-from polity_cli.doctor.configuration import check_reloaded
+from polity_cli.doctor.configuration import check_http, check_reloaded
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.exposure import check_encryption, check_tags_file
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
@@ -170,6 +170,7 @@ def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None)
             )
             findings += _check_unused_ledgers(settings, session, members)
             findings += check_notify(settings, session)
+            findings += check_http(settings, session)
             findings += check_reloaded(settings, session)
             findings += check_agent_version(session)
     yield from findings

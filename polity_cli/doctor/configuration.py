@@ -22,6 +22,22 @@ def check_hidden_file(config: str | None) -> Iterator[Finding]:
         yield Finding("ignored file", WARN, hidden.text, advice)
 
 
+def check_http(settings: Settings, session: Session) -> Iterator[Finding]:
+    """Warn if the agent does not listen at the address in its [http] table.
+
+    Only the agent can tell, because another node or program may answer at that address.
+    """
+    if settings.http is None:
+        return
+    report = read_reports(session, [session.node], roles=(), fresh_s=None).get(session.node)
+    if report is not None and report.http_error:
+        advice = (
+            "set `listen` in [http] to an address of this machine and a free port, and "
+            f"{how_to_reload(settings, session)}"
+        )
+        yield Finding("http", WARN, f"`polity agent` {report.http_error}", advice)
+
+
 def check_reloaded(settings: Settings, session: Session) -> Iterator[Finding]:
     """Warn if the configuration file has changed since the agent's start and its latest reload."""
     path = settings.config

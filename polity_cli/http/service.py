@@ -61,6 +61,11 @@ class HttpService:
         self._hosts = Hosts(settings.http)
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)
 
+    @property
+    def listen_error(self) -> str:
+        """Why the server cannot listen, or "". It keeps trying."""
+        return self._server.listen_error
+
     def run(self) -> None:
         with self._client:
             self._loop.run(self._serve())

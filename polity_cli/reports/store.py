@@ -63,6 +63,7 @@ class ReportStore:
         self.is_leaving: Callable[[], bool] = lambda: False
         self.on_probation: Callable[[], Iterable[str]] = tuple
         self.notify_error: Callable[[], str] = lambda: ""
+        self.http_error: Callable[[], str] = lambda: ""
         self.is_ledger_suspect = False
         """Whether a vote has failed since the inspector last found the ledger intact."""
         self.delays_shutdown = False
@@ -234,6 +235,7 @@ class ReportStore:
             is_stale=is_stale,
             pending_s=pending_s,
             notify_error=self.notify_error(),
+            http_error=self.http_error(),
             keeps_spares=True,
             keeps_probations=True,
             on_probation=tuple(self.on_probation()),

@@ -299,6 +299,8 @@ class NodeReport(NamedTuple):
     """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
     suspended: tuple[str, ...] = ()
     """The seats whose commands are suspended on a terminal. Version 0.8.0 does not report them."""
+    http_error: str = ""
+    """Why the agent does not listen at the address in [http]. Version 0.10.0 does not report it."""
 
     @property
     def disk_fault(self) -> str:
