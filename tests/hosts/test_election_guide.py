@@ -112,3 +112,33 @@ def test_the_examples_in_the_elections_guide_work(site_of):
 
 def test_the_readme_has_the_crontab_of_the_guide():
     assert "".join(blocks("guides/elections", "crontab")[:2]) in (ROOT / "README.md").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_timer_skips_a_loser_and_fails_without_a_quorum(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf(host)
+        for unit in blocks("guides/elections", "ini"):
+            host.install(unit.splitlines()[0].removeprefix("# "), unit)
+    for name, command, _ in steps(GUIDE, "Setting up"):
+        site[name].do(as_ops(command))
+    db1.do(as_ops("polity elect report"))
+
+    for host in (db2, db1):
+        host.do("systemctl daemon-reload; systemctl start report.service")
+    assert calls(site, "send-report") == [["db1"]]
+    assert db2.run("systemctl is-failed report.service").returncode != 0
+    db1.do("systemctl enable --now report.timer")
+    assert db1.do("systemctl is-active report.timer") == "active\n"
+    db1.do("systemctl stop report.timer report.service")
+
+    before = calls(site, "send-report")
+    site.pull_plug(db2)
+    site.pull_plug(db3)
+    assert db1.run("systemctl start report.service").returncode != 0
+    assert db1.do("systemctl is-failed report.service") == "failed\n"
+    assert calls(site, "send-report") == before

@@ -33,8 +33,25 @@ def _explain_extra_arguments(role: str, *command: str) -> BadInput:
     )
 
 
+class _ElectCommand(Command):
+    """Answers --wait-for itself. click would suggest --wait, which waits only for a quorum."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if error.option_name != "--wait-for":
+                raise
+            raise BadInput(
+                "`polity elect` has no option --wait-for, because an election does not wait for the holder",
+                hint="to wait for the role and hold it while a command runs, use "
+                "`polity run ROLE --wait-for SECONDS -- COMMAND`. To wait until this node is elected, use "
+                "`until polity elect ROLE --quiet --take-over; do sleep 5; done`",
+            ) from None
+
+
 @click.command(
-    cls=Command,
+    cls=_ElectCommand,
     short_help="Elect this node as the leader for ROLE.",
     exits=(2, 3, 5, 6, 7, 8, 130),
     meanings={0: "this node holds the role"},
