@@ -15,7 +15,7 @@ from polity_cli.operations.reports import clear_command
 from polity_cli.run.reasons import ending_of
 from polity_cli.run.slots.attempts import split_attempt
 from polity_cli.run.slots.cron import time_of
-from polity_cli.run.slots.runs import MAY_TAKE_S, SlotOutcome, SlotRun, pause_of, slot_time
+from polity_cli.run.slots.runs import MAY_TAKE_S, RETRY_ID_ADVICE, SlotOutcome, SlotRun, pause_of, slot_time
 from polity_cli.status.jobs_with_services import evaluate_placement, miss_by_service
 from polity_cli.status.kinds import ProblemKind
 from polity_cli.status.schedules import ReportedSchedule, evaluate_schedules, evaluate_zones, schedules_of
@@ -140,6 +140,8 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
         return f"{see_output}. A new attempt is running; this error clears if it succeeds"
     if has_timer:
         return f"{see_output}. To repeat it, use `polity job run`"
+    if slot_time(failure.slot) is None:
+        return f"{see_output}. {RETRY_ID_ADVICE}"
     return f"{see_output}. Repeat it with `polity run --rerun`"
 
 

@@ -4,11 +4,16 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask, run
+from tests.docs.command_lines import ROOT
 
 
 def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCluster) -> None:
@@ -63,6 +68,25 @@ def test_a_release_that_does_not_run_is_explained_in_one_line(nodes: DevCluster)
         assert "the later slot 2.2 has already been used" in line
         assert ("its earlier run exited with status 0" in line) == (release == "2.1")
     deploy("n1", "2.3", code=1)
-    for node in ("n1", "n2"):
-        (line,) = deploy(node, "2.3")
-        assert "it has already failed on n1 (exited with status 1" in line
+    assert deploy("n1", "2.3") == deploy("n2", "2.3") == []
+
+
+@pytest.mark.slow
+def test_on_deploy_logs_a_failed_release_with_the_advice_of_the_notification(nodes, tmp_path) -> None:
+    handler = shutil.copy(ROOT / "docs/samples/serf/on-deploy", tmp_path)
+    (tmp_path / "run-deploy").write_text('#!/bin/sh\necho "deploying $1"; exit 1\n')
+    (tmp_path / "run-deploy").chmod(0o755)
+    (tmp_path / "polity").symlink_to(Path(sys.executable).with_name("polity"))
+
+    def deploy(node, slot_id):
+        command = ["sh", handler, "--run", slot_id, "2.1"]
+        return subprocess.run(command, env=nodes[node].env, capture_output=True, text=True, timeout=60)
+
+    assert deploy("n1", "2.1").stdout == "deploying 2.1\n"
+    repeated = deploy("n2", "2.1")
+    assert f"SuccessExitStatus={repeated.returncode} " in Path(handler).read_text()
+    assert "it has already failed on n1 (exited with status 1" in repeated.stderr
+    advice = "To try again, use a later ID"
+    assert advice in repeated.stderr
+    assert f"see `polity slots deploy`. {advice}" in run(nodes["n2"], "status", "--json", code=3)[0]
+    assert deploy("n2", "2.1-1").stdout == "deploying 2.1\n"

@@ -35,6 +35,8 @@ SHARED_ROLE_HINT = Hint(
     "minute later with --wait",
     for_library="a role uses each slot once: give this work a role of its own",
 )
+RETRY_ID_ADVICE = "To try again, use a later ID"
+"""The advice for an ID that has failed or was interrupted. Unlike --rerun, it also works for an event."""
 _COMMIT_ID = re.compile(r"(?=.*[a-f])[0-9a-f]{7,}")
 _TENURES_PER_SLOT = 4
 """How many log entries to read initially per slot. A slot adds two, and other holders add more."""
@@ -419,7 +421,7 @@ def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> Sl
     if not why:
         return None
     hint = Hint(
-        "to run it again, repeat the command manually with --rerun",
+        "to run it again, repeat the command manually with --rerun" if slot.line else RETRY_ID_ADVICE,
         for_library="to try again, hold the role without a slot",
     )
     if runs[0].slot != slot.name:
@@ -468,12 +470,14 @@ def _earlier_id_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTak
 
 
 def _failed_id_error(run: SlotRun, role: str) -> SlotTaken:
-    """Return the error for an ID whose run has failed, because the caller may expect another attempt."""
+    """Return the error for the latest ID if its run has failed.
+
+    That is no news: the run has reported its failure, and cron may repeat the ID every minute.
+    """
     where = f" on {run.node}" if run.node else ""
     return SlotTaken(
         f"nothing was started for the slot {run.slot} of {role}: it has already failed{where} "
-        f"({run.how_it_ended}). To try again, use a later ID",
-        is_news=True,
+        f"({run.how_it_ended}). {RETRY_ID_ADVICE}"
     )
 
 

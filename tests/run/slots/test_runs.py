@@ -240,14 +240,14 @@ def test_a_refused_id_is_silent_only_if_it_is_the_latest(cluster, slot_id, is_ne
     assert slots.refusal(cluster.session("n2"), backup_with(name=slot_id, line="")).is_news == is_news
 
 
-def test_a_failed_id_is_reported_until_a_rerun_succeeds(cluster) -> None:
+def test_a_failed_id_is_explained_until_a_rerun_succeeds_but_is_no_news(cluster) -> None:
     ran(cluster, spec := backup_with(name="7", line=""), ended_with(4))
     error = slots.refusal(cluster.session("n2"), spec)
-    assert error.is_news
+    assert not error.is_news
     assert "it has already failed on n1 (exited with status 4" in str(error)
     assert not slots.refusal(cluster.session("n2"), backup_with(name="7", line="", retries=1)).is_news
     ran(cluster, backup_with(name="7+try2", line=""))
-    assert not slots.refusal(cluster.session("n2"), spec).is_news
+    assert "already failed" not in str(slots.refusal(cluster.session("n2"), spec))
 
 
 def test_an_earlier_id_is_reported_if_the_log_cannot_be_read(cluster, monkeypatch) -> None:

@@ -192,8 +192,11 @@ class Retries(Simulation):
         if stuck := [call.name for call in self.lines if not call.is_over]:
             raise Violation(f"L: these runs do not end: {', '.join(stuck)}")
         have_ended = all(call.name in self.environment.exit_codes for call in self.lines)
+        # Without --retries, the exit code of the line whose command has failed is its report.
+        has_failed_alone = not self.script.retries and self.starts and any(self.script.codes)
         if (
             self.lines
+            and not has_failed_alone
             and have_ended
             and not self._succeeded
             and not any(call.name in self.environment.said for call in self.lines)

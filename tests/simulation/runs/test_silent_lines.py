@@ -9,11 +9,10 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.client.session import Session
-from polity_cli.errors import Drained, NoQuorum
+from polity_cli.errors import Drained, NoQuorum, SlotTaken
 from polity_cli.operations.drains import DrainWatch
 from polity_cli.run.slots import retries as slot_retries
 from polity_cli.run.slots import runs
-from tests.checkers.operation import Violation
 from tests.simulation.runs.bugs import plan_of
 from tests.simulation.runs.plan import Incident, Kind, RunPlan, Stall
 from tests.simulation.runs.retries import SLOT, Script, line_on, simulate
@@ -135,13 +134,11 @@ def test_a_rollback_is_reported_except_with_an_injected_bug(monkeypatch) -> None
     assert simulate(rollback).reports == {}
 
 
-def test_a_failed_id_is_reported_except_with_an_injected_bug(monkeypatch) -> None:
+def test_a_failed_id_is_silent_except_with_an_injected_bug(monkeypatch) -> None:
     repeated = with_id(line_on("n0"), line_on("n1", 5.0), code=7)
-    code, said = simulate(repeated).reports["n1"]
-    assert (code, "has already failed on n0" in said) == (0, True)
-    monkeypatch.setattr(runs, "_failed_id_error", lambda *_: None)
-    with pytest.raises(Violation, match="A4"):
-        simulate(repeated)
+    assert simulate(repeated).reports == {"n0": (7, "")}
+    monkeypatch.setattr(runs, "_failed_id_error", lambda *_: SlotTaken("it has failed", is_news=True))
+    assert simulate(repeated).reports["n1"] == (0, "polity: it has failed")
 
 
 @pytest.fixture
