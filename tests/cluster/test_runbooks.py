@@ -17,6 +17,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S
 from polity_cli.system.process_stat import stat_field
 from polity_cli.system.processes import children, family, is_running, signal_all, state_of
+from polity_cli.system.signals import SAME_REQUEST_S
 from tests.cluster.commands import VACANT, ask, bootstrapped
 from tests.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_successor
 from tests.support.commands import listener
@@ -853,6 +854,49 @@ def test_a_hang_up_that_a_wrapper_relays_to_polity_alone_is_forwarded(start):
     runbook = start(line, CLEANS_UP, typed="exec {shell} runbook")
     runbook.after(HANG_UP)
     assert runbook.signals() == ["SIGHUP"]
+
+
+COUNTS_HANG_UPS = """
+import os, pathlib, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGHUP, signal.SIGUSR1])
+pathlib.Path("step.pid").write_text(f"{os.getpid()}\\n")
+while True:
+    number = signal.sigwaitinfo([signal.SIGHUP, signal.SIGUSR1]).si_signo
+    with open("signals", "a") as file:
+        print(signal.Signals(number).name, file=file)
+"""
+
+
+@pytest.mark.parametrize("target", ["proxy", "runner", "outer lock"])
+def test_a_sighup_after_a_logout_is_forwarded(start, target):
+    outer = LOCKS["polity"]["inner"] if target == "outer lock" else ""
+    step = f"exec {shlex.quote(sys.executable)} -c {shlex.quote(COUNTS_HANG_UPS)}"
+    runbook = start(f"{outer} {LINES['polity']}", step, typed="exec bash runbook")
+    log = Path(os.readlink(f"/proc/{runbook.wait_for_step()}/cwd"), "signals")
+    (polity,) = children(runbook.pid)
+    if target == "runner":
+        (polity,) = children(polity)
+
+    def wait_for_signals(count):
+        wait_for(lambda: log.exists() and len(log.read_text().split()) >= count, TIMEOUT_S, "the signal")
+
+    runbook.send(HANG_UP)
+    wait_for_signals(1)
+    os.kill(polity, signal.SIGUSR1)  # it would follow a second copy of the hang-up
+    wait_for_signals(2)
+    time.sleep(2 * SAME_REQUEST_S)
+    os.kill(polity, signal.SIGHUP)
+    wait_for_signals(3)
+    assert log.read_text().split() == ["SIGHUP", "SIGUSR1", "SIGHUP"]
+
+
+def test_a_server_that_is_stopped_after_ctrl_c_is_named(start):
+    line = f"{POLITY} run $role --leave-running -- sh step"
+    runbook = start(line, f"setsid sh -c '{WORKS}' & wait")
+    server = runbook.wait_for_step()
+    runbook.send(CTRL_C)
+    runbook.see(f"(process {server}). --leave-running does not apply")
+    assert not is_running(server)
 
 
 def test_a_process_left_running_does_not_keep_the_role_if_polity_dies_during_the_release(start, node, role):

@@ -15,6 +15,7 @@ from polity_cli.system.processes import is_running, signal_all, state_of, variab
 from tests.cluster.commands import VACANT, ask, bootstrapped
 from tests.cluster.runs import pid_in
 from tests.support.needs import demand
+from tests.support.privileges import AS_NOBODY
 from tests.support.terminals import TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -131,6 +132,19 @@ def test_an_at_job_is_only_listed(node, terminal, tmp_path):
         refused = node.polity("run", tmp_path.name, "--", "true")
         assert (refused.returncode, f"(process {at_job})" in refused.stderr) == (3, True)
         assert is_running(at_job)
+
+
+def test_a_later_sudo_does_not_block_a_lock_that_the_watchdog_has_released(node, terminal, tmp_path):
+    demand("only root starts a process that another user cannot inspect" if os.geteuid() else None)
+    watchdog = run(terminal, tmp_path, "job", f"{sleeper('step')}; true")
+    pid_in(tmp_path / "step")
+    terminal.type(f"{sleeper('later')}\n")
+    pid_in(tmp_path / "later")
+    signal_all([stat_field(watchdog, 4)], signal.SIGKILL)
+    wait_for(lambda: not is_running(watchdog), TIMEOUT_S, "the watchdog to release the role")
+    command = [*AS_NOBODY, sys.executable, "-m", "polity_cli", "run", tmp_path.name, "--", "true"]
+    done = subprocess.run(command, env=node.env, capture_output=True, text=True, timeout=TIMEOUT_S)
+    assert (done.returncode, done.stderr) == (0, "")
 
 
 def test_what_an_earlier_run_has_left_running_is_spared(node, terminal, tmp_path):

@@ -19,7 +19,13 @@ from polity_cli.run.process.checker import Checker
 from polity_cli.run.process.command import EXIT_AFTER_SIGNAL_S, KILL_TAKES_S, exit_code_of
 from polity_cli.run.process.orphans import Orphans
 from polity_cli.run.process.terminal import FORWARDED_SIGNALS, SharedTerminal
-from polity_cli.run.process.watchdog import POLL_S, WatchdogEvent, WatchdogOrder, cannot_kill_message
+from polity_cli.run.process.watchdog import (
+    POLL_S,
+    WatchdogEvent,
+    WatchdogOrder,
+    cannot_kill_message,
+    unspared_message,
+)
 from polity_cli.run.process.watchdog_link import WatchdogLink, environment_of
 from polity_cli.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
 from polity_cli.run.run_locks import RunLock
@@ -341,6 +347,8 @@ class Runner:
                 self._report_ending()
             case WatchdogEvent.LEFT:
                 self._on_left_behind(" ".join(rest))
+            case WatchdogEvent.STOPPED:
+                logger.warning("%s", unspared_message(" ".join(rest)))
             case WatchdogEvent.SURVIVORS:
                 self._has_survivors = True
                 logger.error("%s", cannot_kill_message(map(int, rest)))
@@ -350,7 +358,7 @@ class Runner:
     def _on_left_behind(self, names: str) -> None:
         """Note that the watchdog stops these processes, which have outlived the command."""
         spec = self._held.spec
-        if spec.is_job and not self._command.leaves_running:
+        if spec.is_job:
             self._has_stopped_children = self._command.linger_s > 0
             logger.warning(
                 "the command of %s exited but left background processes, which polity is stopping: %s. Use "
@@ -363,9 +371,7 @@ class Runner:
             return
         self._has_detached = spec.is_service
         advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
-        if self._command.leaves_running:
-            advice = "--leave-running does not apply to a command that was killed or stopped"
-        elif not self._has_detached:
+        if not self._has_detached:
             advice += ", or add --leave-running if they should keep running without the lock"
         logger.warning(
             "%s exited but left background processes, which polity is stopping: %s. %s",
@@ -441,9 +447,12 @@ class Runner:
         """
         self._watchdog.wait()  # This process adopts the watchdog's children only after it has exited.
         self._lose(WATCHDOG_KILLED)
+        unspared = orphans.names() if self._command.leaves_running else ""
         survivors = orphans.kill()
         if survivors:
             logger.error("%s", cannot_kill_message(survivors))
+        elif unspared:
+            logger.warning("%s", unspared_message(unspared))
         # The watchdog may have been killed before it could report the start.
         has_run = self._pid != 0 or survivors is not None
         self._ended = Ended(128 + signal.SIGKILL, self._holder.lost, may_run_on=has_run)

@@ -2,6 +2,7 @@
 
 import os
 import signal
+from collections.abc import Collection
 from contextlib import suppress
 from math import inf
 
@@ -20,6 +21,8 @@ EXIT_AFTER_SIGNAL_S = 5.0
 
 Servers reload on HUP, Java dumps its threads on QUIT, and psql cancels a query on Ctrl-C.
 """
+_MAX_NAMED_PROCESSES = 20
+"""How many processes `first_names` looks at. It runs before a stop signal, which must not wait."""
 
 
 class RunningCommand:
@@ -207,7 +210,7 @@ class SharedGroupCommand(RunningCommand):
         if is_delivered:
             processes.signal_group(self.pid, number)
         else:
-            processes.signal_all(members, number)
+            self._signal_group(number)
         processes.signal_all(members, signal.SIGCONT)  # a stopped process would not handle it
 
     def states(self) -> set[str]:
@@ -231,6 +234,21 @@ class SharedGroupCommand(RunningCommand):
             pids += processes.family(child, self._is_member)
         processes.signal_all(pids, number)
         return not all(map(processes.refuses_signals, pids))
+
+
+def first_names(subreaper: int, excluded: Collection[int]) -> dict[int, str]:
+    """Return the names of a process's running descendants by their IDs, up to a limit.
+
+    The search goes level by level, so that the workers of one daemon cannot hide another daemon.
+    """
+    pids = list(processes.children(subreaper))
+    names: dict[int, str] = {}
+    while pids and len(names) < _MAX_NAMED_PROCESSES:
+        pid = pids.pop(0)
+        pids += processes.children(pid)
+        if pid not in excluded and processes.is_running(pid):
+            names[pid] = processes.describe([pid])
+    return names
 
 
 def exit_code_of(status: int) -> int:

@@ -2,7 +2,7 @@
 
 import os
 
-from polity_cli.run.process.command import KILL_TAKES_S, reap
+from polity_cli.run.process.command import KILL_TAKES_S, first_names, reap
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s, sleep
 from polity_cli.system.processes import EXIT_POLL_S
@@ -32,6 +32,11 @@ class Orphans:
         for child in children - self._preexisting:
             reap(child)
         self._unrelated = self._unrelated | children
+
+    def names(self) -> str:
+        """Return the names of the command's running processes, for a message."""
+        unrelated = {pid for child in self._unrelated for pid in processes.family(child)}
+        return ", ".join(first_names(os.getpid(), excluded=unrelated).values())
 
     def kill(self) -> list[int] | None:
         """Kill the command's processes. Return the survivors, or None if there was no process to kill."""

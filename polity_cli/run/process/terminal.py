@@ -14,7 +14,7 @@ from polity_cli.run.process.watchdog import WatchdogOrder
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.process_exit import foreground_group
-from polity_cli.system.process_stat import has_name
+from polity_cli.system.process_stat import ancestors, has_name
 from polity_cli.system.proxy_link import proxy
 from polity_cli.system.signals import STOP_SIGNALS, TERMINAL_SIGNALS, SignalReader
 from polity_cli.system.threads import reserve_signals
@@ -37,6 +37,7 @@ class SharedTerminal:
     def __init__(self) -> None:
         self.signals = SignalReader(FORWARDED_SIGNALS)
         self._started_in_foreground = foreground_group() == os.getpgrp()
+        self._callers = _callers_in_session()
         self._keys_from_sudo: set[int] = set()
         self._latest: dict[int, _SignalArrival] = {}
 
@@ -45,7 +46,7 @@ class SharedTerminal:
         for received in self.signals.read():
             arrival = _SignalArrival(proxy.sender_of(received), received.si_pid == proxy.pid, boottime_s())
             if not self._is_copy(received.si_signo, arrival):
-                yield self._order_for(received, arrival.sender), received.si_signo
+                yield self._order_for(received, arrival), received.si_signo
 
     def _is_copy(self, number: int, arrival: _SignalArrival) -> bool:
         """Return whether this is the second arrival of a signal that was sent to both proxy and runner."""
@@ -60,8 +61,9 @@ class SharedTerminal:
         self._latest[number] = arrival
         return False
 
-    def _order_for(self, received: signal.struct_siginfo, sender: int) -> WatchdogOrder:
+    def _order_for(self, received: signal.struct_siginfo, arrival: _SignalArrival) -> WatchdogOrder:
         number = received.si_signo
+        sender = arrival.sender
         if number not in TERMINAL_SIGNALS:
             return WatchdogOrder.SIGNAL
         is_from_kernel = received.si_code > 0
@@ -70,8 +72,12 @@ class SharedTerminal:
             # and the kernel signals the foreground group when the leader exits. A leader in our own group
             # is a wrapper, such as `timeout --foreground`, which signals only its child.
             leader = os.getsid(0)
-            is_only_ours = leader == proxy.started_pid or leader == sender == os.getpgrp()
-            return WatchdogOrder.BROADCAST if is_only_ours else WatchdogOrder.DELIVERED
+            if leader == proxy.started_pid or leader == sender == os.getpgrp():
+                return WatchdogOrder.BROADCAST
+            # A signal to the group reaches the runner before the proxy can relay it. Any other HUP comes
+            # from someone who has signalled polity after the logout.
+            is_from_shell = sender in self._callers and not arrival.is_relayed
+            return WatchdogOrder.DELIVERED if is_from_kernel or is_from_shell else WatchdogOrder.SIGNAL
         if number not in (signal.SIGHUP, *self._keys_from_sudo) and _is_sudo_monitor(sender):
             # In a pipeline, sudo(8) receives the keys and sends them to the whole group. Another program of
             # that name may signal polity alone, so a repeated key is forwarded.
@@ -90,6 +96,15 @@ def reserve_terminal_signals() -> None:
     """Prepare this process for a `SharedTerminal`. Call this before it starts any threads."""
     if foreground_group() is not None:
         reserve_signals(FORWARDED_SIGNALS)
+
+
+def _callers_in_session() -> set[int]:
+    """Return the shells and wrappers that may pass a hang-up on. By then, they may have exited."""
+    leader = os.getsid(0)
+    callers = {leader}
+    with suppress(OSError):  # an ancestor has exited, or /proc hides it
+        callers.update(pid for pid in ancestors() if processes.session_of(pid) == leader)
+    return callers
 
 
 def _is_sudo_monitor(pid: int) -> bool:

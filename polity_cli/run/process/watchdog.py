@@ -17,6 +17,7 @@
                      ◄────      ending             the command still ran, and so does not end by itself
                      ◄────      stopping           the deadline has passed: stops the command as for `stop`
                      ◄────      left PROCESSES     the command has ended by itself; stops its other processes
+                     ◄────      stopped PROCESSES  it has stopped these despite `leaves_running`
                      ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
@@ -49,10 +50,10 @@ from enum import StrEnum
 from math import ceil
 from typing import NamedTuple, NoReturn
 
-from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, SharedGroupCommand
+from polity_cli.run.process.command import KILL_TAKES_S, RunningCommand, SharedGroupCommand, first_names
 from polity_cli.run.process.launch import GroupSharing, launch, restore_signals
 from polity_cli.run.process.suspension import Suspension
-from polity_cli.run.run_locks import showing_command
+from polity_cli.run.run_locks import RunLock, showing_command
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import EXIT_POLL_S
@@ -103,6 +104,7 @@ class WatchdogEvent(StrEnum):
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
+    STOPPED = "stopped"
     SURVIVORS = "survivors"
     ENDED = "ended"
 
@@ -116,7 +118,7 @@ class Assignment(NamedTuple):
     """Variables for the command and for `release_command`, added to those of the runner."""
     kill_grace_s: float
     locks: Sequence[int]
-    """The descriptors of the run's lock, which the watchdog keeps while it lives."""
+    """The descriptors of the run's lock, starting with its file. The watchdog keeps them while it lives."""
     resign: Sequence[str]
     """The leading arguments of the command line that `release_command` returns."""
     stop_signal: int = signal.SIGTERM
@@ -154,8 +156,19 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
     if watchdog.is_runner_dead and watchdog.survivors:
         _warn(cannot_kill_message(watchdog.survivors))
     elif watchdog.is_runner_dead and watchdog.term:
+        _note_idle(assignment)
         _release_role(assignment, watchdog.term, ignored)
     os._exit(0)
+
+
+def _note_idle(assignment: Assignment) -> None:
+    """Record that the command has ended, so that later processes on its terminal are not taken for it."""
+    if not assignment.invocation_id:
+        return
+    run_file = RunLock("", assignment.locks[0])
+    with suppress(OSError):  # the role must be released in any case
+        if (record := run_file.record()) and not record.is_idle:  # an idle record may have a job's result
+            run_file.note_idle()
 
 
 def _release_role(assignment: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
@@ -198,6 +211,8 @@ class _CommandWatchdog:
         self._is_done = False
         self._is_exit_seen = False
         """Whether the first process had exited before any key that is reported from now on."""
+        self._unspared: dict[int, str] = {}
+        """With `leaves_running`: the names of background processes that were signalled, by their IDs."""
         self.term = ""
         """The term in which the runner holds the role; empty until `go`."""
         self.is_runner_dead = False
@@ -238,7 +253,21 @@ class _CommandWatchdog:
             self._end(command, report_leftovers=False)
         else:
             self._end(command, report_leftovers=ended_by_itself)
+            self._report_unspared()
         return command.reap()
+
+    def _note_unspared(self, command: RunningCommand) -> None:
+        """Remember the processes that `leaves_running` would have spared, before a signal ends them."""
+        if self._assignment.leaves_running:
+            self._unspared |= first_names(os.getpid(), excluded={command.pid})
+
+    def _report_unspared(self) -> None:
+        """Report the processes that were stopped despite `leaves_running`. This must not delay their stop."""
+        names = [name for pid, name in self._unspared.items() if pid not in self.survivors]
+        if names and self.is_runner_dead:
+            _warn(unspared_message(", ".join(names)))
+        elif names:
+            self._report(WatchdogEvent.STOPPED, ", ".join(names))
 
     def _end_suspension(self) -> None:
         if self._suspension is not None:
@@ -347,7 +376,8 @@ class _CommandWatchdog:
             elif not was_signalled and now_s < cleaned_up_at_s and self._lets_clean_up(command):
                 delay_s = min(delay_s, cleaned_up_at_s - now_s, self._deadline_s - now_s)
             elif not was_signalled:
-                if report_leftovers:
+                self._note_unspared(command)
+                if report_leftovers and not self._assignment.leaves_running:
                     self._report(WatchdogEvent.LEFT, processes.describe(running[:_MAX_LISTED_PROCESSES]))
                 command.send_stop_signal(self._assignment.kill_grace_s)
                 was_signalled = True
@@ -364,6 +394,7 @@ class _CommandWatchdog:
 
     def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
         """Send SIGKILL until none of the command's processes are left, and report any that survive."""
+        self._note_unspared(command)
         give_up_at_s = boottime_s() + KILL_TAKES_S
         while running:
             command.kill()
@@ -414,6 +445,8 @@ class _CommandWatchdog:
     def _forward(self, command: RunningCommand, number: int) -> None:
         if number == signal.SIGINT and command.has_ended():
             self._report(WatchdogEvent.INTERRUPTED)
+        if number in STOP_SIGNALS:
+            self._note_unspared(command)
         if not command.signal(number):
             self._report(WatchdogEvent.REFUSED, number)
 
@@ -469,6 +502,14 @@ def cannot_kill_message(pids: Iterable[int]) -> str:
     return (
         f"cannot kill {processes.describe(pids)}. The next holder waits only for --grace plus --kill-grace, "
         "so the command may end up running on two nodes at once"
+    )
+
+
+def unspared_message(names: str) -> str:
+    """Return the message about processes that polity has stopped although the run has --leave-running."""
+    return (
+        f"stopped processes that the command had started: {names}. --leave-running does not apply to a "
+        "command that was interrupted, killed or stopped. If one of them is a server, start it again"
     )
 
 
