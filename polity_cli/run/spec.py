@@ -202,6 +202,8 @@ class RunSpec(NamedTuple):
     seat: int = 1
     prefer: str = ""
     """The preferred node, which is first among the standbys."""
+    releases_on_success: bool = False
+    """Whether `keep` applies only if the work fails or is interrupted."""
 
     @property
     def kind(self) -> Kind:

@@ -70,6 +70,8 @@ def test_limits_and_signals_are_accepted_in_common_notations(job_of):
         ("--leave-running --slot @daily", "cannot be used with --slot"),
         ("--leave-running --wait --lease 3", "would start on every node"),
         ("--leave-running --wait --take-over --max 2", "would start on every node"),
+        ("--keep-on-failure --keep", "--keep and --keep-on-failure cannot be used together"),
+        ("--keep-on-failure --slot-id 7", "--slot-id and --keep-on-failure cannot be used together"),
         ("--wait-for 0", "above 0"),
         ("--stop-signal HALT", "is not a signal"),
         ("--stop-signal STOP", "does not terminate a command"),

@@ -60,6 +60,11 @@ def wait_until_gone(pid):
     wait_for(lambda: not is_running(pid), TIMEOUT_S, f"process {pid} to end")
 
 
+def wait_until_named(pid, folder):
+    log = (folder / "log").read_text
+    wait_for(lambda: f"(process {pid})" in log(), TIMEOUT_S, f"process {pid} to be named", seen=log)
+
+
 def ignores(pid, number):
     mask = Path(f"/proc/{pid}/status").read_text().partition("SigIgn:")[2].split()[0]
     return bool(int(mask, 16) & 1 << (number - 1))
@@ -146,6 +151,31 @@ def test_a_command_that_is_stopped_leaves_nothing_running(start, node, role, tmp
         process.send_signal(signal.Signals[cause])
     process.wait(TIMEOUT_S)
     wait_until_gone(child)
+    wait_until_named(child, tmp_path)
+
+
+@pytest.mark.parametrize("victim", ["runner", "watchdog"])
+def test_servers_that_are_stopped_despite_the_option_are_named(start, role, tmp_path, victim):
+    script = f"{SERVERS}; echo $PPID >watchdog; wait"
+    process = start("run", role, "--leave-running", "sh", "-c", script)
+    watchdog = pid_in(tmp_path / "watchdog")
+    daemon = pid_in(tmp_path / "daemon")
+    wait_for(lambda: os.getsid(daemon) == daemon, TIMEOUT_S, "the daemon to detach")
+    if victim == "watchdog":
+        os.kill(watchdog, signal.SIGKILL)
+    else:
+        process.terminate()
+        wait_until_named(pid_in(tmp_path / "child"), tmp_path)  # the forwarded signal itself has ended it
+    wait_until_named(daemon, tmp_path)
+
+
+def test_an_interrupted_command_keeps_its_role_on_failure_even_with_status_0(start, node, role, tmp_path):
+    process = start("run", role, "--keep-on-failure", "sh", "-c", f"trap 'exit 0' TERM; {CHILD}")
+    pid_in(tmp_path / "child")
+    process.terminate()
+    assert process.wait(TIMEOUT_S) == 0
+    assert ask(node, "who", role).code == 0
+    assert f"`polity resign {role}`" in (tmp_path / "log").read_text()
 
 
 def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_path):

@@ -25,14 +25,17 @@ SCRIPTS = {
 @pytest.fixture
 def start(tmp_path):
     """Starts the guide's command on a node."""
-    (line,) = [block for block in blocks("guides/locks", "sh") if "polity resign restart" in block]
+    (line,) = [block for block in blocks("guides/locks", "sh") if "--keep-on-failure" in block]
     for name, script in SCRIPTS.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o755)
     env = {"PATH": f"{tmp_path}:{os.path.dirname(sys.executable)}:{os.defpath}", "TEST_FOLDER": str(tmp_path)}
     with ExitStack() as stack:
+        log = stack.enter_context((tmp_path / "log").open("a"))
         yield lambda node: stack.enter_context(
-            subprocess.Popen(line, shell=True, cwd=tmp_path, env=node.env | env, start_new_session=True)
+            subprocess.Popen(
+                line, shell=True, cwd=tmp_path, env=node.env | env, stderr=log, start_new_session=True
+            )
         )
         signal_all(of_environment(f"TEST_FOLDER={tmp_path}"), signal.SIGKILL)
 
@@ -52,6 +55,7 @@ def test_the_restarts_halt_at_a_failure_until_the_operator_acts(shared_cluster, 
         waiting.wait(2)
     assert run(nodes[last], "who", "--quiet", "restart", code=0)[0] == f"{failed}\n"
     assert len(restarts()) == 2
+    assert f"{failed} keeps restart, because the command failed" in (tmp_path / "log").read_text()
 
     if remedy == "resign":
         run(nodes[failed], "resign", "restart", code=0)
@@ -61,3 +65,14 @@ def test_the_restarts_halt_at_a_failure_until_the_operator_acts(shared_cluster, 
     assert [node for node, _ in restarts()[2:]] == ([last] if remedy == "resign" else [failed, last])
     assert all(is_running(int(pid)) for _, pid in restarts())
     run(nodes[last], "who", "restart", code=4)
+    assert "already running" not in (tmp_path / "log").read_text()
+
+
+def test_overlapping_deployments_take_turns(shared_cluster, start, tmp_path):
+    (tmp_path / "check-web").write_text("#!/bin/sh\nsleep 1\n")
+    nodes = bootstrapped(shared_cluster(3, voters="agent"))
+    shells = [start(node) for node in nodes.nodes[:2] * 2]
+    assert [shell.wait(90) for shell in shells] == [0] * 4
+    servers = (tmp_path / "restarts").read_text().split()[1::2]
+    assert [is_running(int(pid)) for pid in servers] == [True] * 4
+    run(nodes["n1"], "who", "restart", code=4)

@@ -14,6 +14,7 @@ class RoleOptions(NamedTuple):
     wait_for: float | None
     take_over: bool | None
     keep: bool
+    keep_on_failure: bool
     reason: str
 
 

@@ -119,6 +119,11 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.argument("role")
 @click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
 @click.option("--keep", is_flag=True, help="Keep ROLE after CMD exits.")
+@click.option(
+    "--keep-on-failure",
+    is_flag=True,
+    help="Like --keep, but release ROLE if CMD exits by itself with status 0.",
+)
 @max_option
 @click.option(
     "--conflict-exit-code",
@@ -128,7 +133,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     show_default=True,
     help="Replace polity's status 3 with CODE. With 0, print nothing, unless the holder is gone or no "
     "node completes the scheduled run; with --retries, those cases keep status 3. Without --retries, a "
-    "--slot-id that has failed or sorts too early is also reported.",
+    "--slot-id that sorts too early is also reported.",
 )
 @click.option(
     "--report",
@@ -281,7 +286,7 @@ def run(
     as those that CMD starts with sudo.
 
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
-    over a role that another node holds through `polity elect` or --keep.
+    over a role that another node holds through `polity elect`, --keep or --keep-on-failure.
     """
     reserve_terminal_signals()
     with run_report.report_start_failure(result.report, role):
@@ -289,7 +294,8 @@ def run(
         bounds = Bounds(timing.check, timing.grace, timing.kill_grace)
         if timing.lease is not None:
             bounds = bounds_of(timing.lease)
-        slot = _slot(slots.line, slots.slot_id, holding.keep)
+        keep_option = _keep_option(holding)
+        slot = _slot(slots.line, slots.slot_id, keep_option)
         health_check = health_of(*health)
         linger_s = _linger_s(process, slot)
         spec = RunSpec(
@@ -300,7 +306,8 @@ def run(
             reason=holding.reason,
             timeout_s=options.timeout,
             wait=options.wait or holding.wait_for is not None,
-            keep=holding.keep,
+            keep=keep_option is not None,
+            releases_on_success=holding.keep_on_failure,
             wait_for_s=holding.wait_for or inf,
             takes_over=bool(slot or timing.lease) if holding.take_over is None else holding.take_over,
             health=health_check,
@@ -410,13 +417,25 @@ def _check_leave_running(spec: RunSpec, retries: int) -> None:
         )
 
 
-def _slot(line: str | None, slot_id: str | None, keep: bool) -> Slot | None:
+def _keep_option(holding: RoleOptions) -> str | None:
+    """Return the name of the option with which the node keeps the role, if any. Raises BadInput."""
+    if holding.keep and holding.keep_on_failure:
+        raise BadInput(
+            "--keep and --keep-on-failure cannot be used together",
+            hint="omit --keep if polity should release the role after a success",
+        )
+    if holding.keep_on_failure:
+        return "--keep-on-failure"
+    return "--keep" if holding.keep else None
+
+
+def _slot(line: str | None, slot_id: str | None, keep_option: str | None) -> Slot | None:
     """Return the slot that these options ask for, if any. Raises BadInput."""
     if line is None and slot_id is None:
         return None
-    if keep or None not in (line, slot_id):
+    if keep_option or None not in (line, slot_id):
         raise BadInput(
-            "--slot, --slot-id and --keep cannot be used together",
+            f"--slot, --slot-id and {keep_option or '--keep'} cannot be used together",
             hint="choose one: a scheduled run has either a cron schedule or an ID, and always releases its "
             "role",
         )

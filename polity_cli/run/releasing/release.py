@@ -29,7 +29,7 @@ class Releaser:
         self._progress = progress
 
     def after_work(self, held: HeldRole, ended: Ended) -> None:
-        """Release the role, unless the job has --keep."""
+        """Release the role, unless --keep or --keep-on-failure applies."""
         if ended.has_cut_children:
             self._reporter.describe(children_ended_in=slot_name(self._spec.slot))
         self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
@@ -44,6 +44,8 @@ class Releaser:
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
+            if self._spec.releases_on_success:
+                self._report_kept(held)
             return
         self._release(
             held,
@@ -63,8 +65,18 @@ class Releaser:
             self.before_start(held, NOT_STARTED, released=self._progress.is_free)
 
     def _keeps_role(self, ended: Ended) -> bool:
-        """Return whether --keep applies: the command ran, stayed healthy, and did not lose the role."""
+        """Return whether to keep the role. The command must have run, stayed healthy, and not lost it."""
+        if self._spec.releases_on_success and ended.own_code == 0:
+            return False
         return self._spec.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
+
+    def _report_kept(self, held: HeldRole) -> None:
+        role = held.spec.role
+        self._frontend.report(
+            f"{held.node} keeps {role}, because the command failed or was interrupted",
+            hint=f"repeat the command on {held.node}, or let other nodes continue with `polity resign "
+            f"{shell_word(role)}`",
+        )
 
     def _code_to_record(self, ended: Ended) -> int | None:
         """Return the exit code to store with the vacancy.

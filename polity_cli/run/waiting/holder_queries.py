@@ -9,7 +9,9 @@ from polity_cli.errors import NotFounded, PolityError
 from polity_cli.operations.gate import Caller
 from polity_cli.operations.seats import all_held, note_on_quorum, seats_to_request
 from polity_cli.run.conflicts import already_running_error, lost_election_error
+from polity_cli.run.run_locks import has_runner
 from polity_cli.run.use import record_use_if_held_permanently
+from polity_cli.run.waiting.queue import own_address
 from polity_cli.run.waiting.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.run.waiting.wait_messages import WaitMessages
@@ -63,13 +65,17 @@ class HolderQueries:
         return seat.is_held_by(session.node) and self.asked_s <= seat.open_since_s < inf
 
     def _query_holder(self, session: Session, seats: Seats) -> PolityError | None:
-        """Query a single-seat role. Return the error that reports its holder, or None if it is vacant."""
+        """Query a single-seat role. Return the error that reports its holder, or None if it is free."""
         role = seats.spec.role
         outcome = session.query(role, deadline=Deadline(self._limit.limited(seats.spec.query_timeout_s)))
         tenure = answered(role, outcome, session.voter_list())
         seats.all[0].note(tenure)
         if tenure.holder == session.node:
-            return already_running_error(session, role)
+            # A role without a lease, as after --keep, stays with the node when no run uses it.
+            is_in_use = tenure.is_leased or has_runner(
+                session.namespace, session.node, role, agent=own_address(session)
+            )
+            return already_running_error(session, role) if is_in_use else None
         if tenure.term != self._recorded_term and record_use_if_held_permanently(session, seats.spec, tenure):
             self._recorded_term = tenure.term
         if tenure.is_vacant:

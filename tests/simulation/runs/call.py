@@ -80,6 +80,7 @@ class Call:
         spec = spec._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         spec = spec._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
         spec = spec._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
+        spec = spec._replace(releases_on_success=plan.releases_on_success)
         self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0

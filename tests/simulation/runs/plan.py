@@ -87,6 +87,7 @@ class RunPlan(NamedTuple):
     sick_after_s: float = inf
     max_runtime_s: float = inf
     stuck_after_s: float = inf
+    releases_on_success: bool = False
 
 
 class Kind(Enum):
