@@ -213,14 +213,14 @@ class Components:
             if error.errno == errno.EADDRINUSE and has_same_port:
                 self._stop_http()  # it may be in the way itself, as 127.0.0.1 is for 0.0.0.0
                 return self._test_address(http)
-            return _cannot_listen(http, str(error.strerror or error))
+            return _cannot_listen(http, error)
         return ""
 
     def _http_error(self) -> str:
         """Return why HTTP does not listen at the configured address, or "". Any thread may call this."""
         service, http = self._http, self._http_settings
-        if service is not None and http is not None and (cause := service.listen_error):
-            return _cannot_listen(http, cause)
+        if service is not None and http is not None and (error := service.listen_error):
+            return _cannot_listen(http, error)
         return self._refusal
 
     def _stop_http(self) -> None:
@@ -282,5 +282,7 @@ def _address_of(http: HttpSettings | None) -> tuple[str, int] | None:
     return None if http is None else (http.host, http.port)
 
 
-def _cannot_listen(http: HttpSettings, cause: str) -> str:
+def _cannot_listen(http: HttpSettings, error: OSError) -> str:
+    # `strerror` repeats the address in Python's syntax. The resolver's error numbers are negative.
+    cause = os.strerror(error.errno) if error.errno and error.errno > 0 else "the host name is unknown"
     return f"cannot listen for HTTP at {format_address(http.host, http.port)}: {cause}"

@@ -86,8 +86,8 @@ class Server:
         routes: Mapping[str, Route],
         check: Callable[[str, bytes], None] = lambda route, head: None,
     ) -> None:
-        self.listen_error = ""
-        """Why the latest attempt to listen has failed, or ""."""
+        self.listen_error: OSError | None = None
+        """Why the latest attempt to listen has failed, if it has."""
         self._check = check
         self._address = (host, port)
         self._routes = routes
@@ -102,16 +102,16 @@ class Server:
             try:
                 listener = listen_tcp(*self._address, _BACKLOG)
             except OSError as error:
-                self.listen_error = str(error.strerror or error)
+                self.listen_error = error
                 logger.warning(
                     "cannot listen for HTTP at %s, trying again: %s",
                     format_address(*self._address),
-                    self.listen_error,
+                    error.strerror or error,
                     extra=occurrence(failures),
                 )
                 await asyncio.sleep(_BIND_RETRY_S)
                 continue
-            self.listen_error = ""
+            self.listen_error = None
             with listener:
                 logger.info("answering HTTP at http://%s/", format_address(*listener.getsockname()[:2]))
                 await self._accept_clients(listener)

@@ -62,8 +62,8 @@ class HttpService:
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)
 
     @property
-    def listen_error(self) -> str:
-        """Why the server cannot listen, or "". It keeps trying."""
+    def listen_error(self) -> OSError | None:
+        """Why the server cannot listen, if it cannot. It keeps trying."""
         return self._server.listen_error
 
     def run(self) -> None:
