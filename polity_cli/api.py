@@ -640,7 +640,8 @@ class Polity:
     ) -> None:
         """Stop the service or job of `role` on all nodes until `resume`, and wait until it has stopped.
 
-        A service, or a lock that has waiters, is stopped immediately. Anything else is allowed to finish.
+        A service is stopped immediately. So is a lock that has waiters, unless it was taken with a timeout or
+        by a decorated function: the pause then goes before the waiters. Anything else is allowed to finish.
 
         Args:
             role: The name of the role.
