@@ -40,6 +40,7 @@ ONLY_COMMANDS = {
     "run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
     "run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
     "run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
+    "run/releasing/release.py:_report_kept": "only a command has --keep-on-failure",
     "run/reasons.py": "the reasons in a role's log are protocol",
     "run/waiting/reload.py": "a block reloads no settings",
     "run/slots/cron.py": "a block has no cron line",

@@ -4,17 +4,23 @@ import pytest
 
 from polity_cli.run.releasing.release import Releaser
 from polity_cli.run.waiting import holder_queries
-from tests.simulation.runs.test_seats import play, waiter
+from tests.simulation.runs.bugs import plan_of
+from tests.simulation.runs.plan import RunPlan
+from tests.simulation.runs.schedule import simulate
 
 pytestmark = pytest.mark.slow
 
 
 def restart(at_s, node, **options):
-    return waiter(at_s, node, 3, seats=1, keep=True, releases_on_success=True, **options)
+    return RunPlan(at_s, f"n{node}", 3, wait=True, keep=True, releases_on_success=True, **options)
+
+
+def play(runs):
+    return simulate(0, plan_of(*runs)._replace(ends_vacant=False, has_direct_way=True))
 
 
 def order_of(runs):
-    return [event.node for event in play(runs).starts()]
+    return [event.node for event in play(runs).events if event.kind == "start"]
 
 
 def halted():
