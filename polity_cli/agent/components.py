@@ -83,7 +83,7 @@ class Components:
         self._http_settings: HttpSettings | None = None
         """The settings of `_http`. After a failed reload, the address may differ from the configured one."""
         self._accepted_address: tuple[str, int] | None = None
-        """HTTP's address at start-up or after the latest successful reload. Any other has to be tested."""
+        """HTTP's address at start-up or after the latest reload, unless that failed. Any other is tested."""
         self._refusal = ""
         """Why the latest reload has left HTTP at its previous address, or ""."""
         self._report_store.http_error = self._http_error
@@ -186,8 +186,8 @@ class Components:
         refusal = ""
         if http is not None and _address_of(http) != (working or self._accepted_address):
             refusal = self._test_address(http)
+        self._accepted_address = None if refusal else _address_of(http)
         if not refusal:
-            self._accepted_address = _address_of(http)
             outcome = ""
         elif http is not None and working is not None:
             http = http._replace(host=working[0], port=working[1])

@@ -86,3 +86,10 @@ def test_an_agent_without_a_listener_keeps_trying(cluster, tmp_path, is_at_start
     wait_for(lambda: _health(port), 30, "the listener")
     assert "cannot listen" not in agent.doctor()
     agent.reload(listen)
+
+
+def test_a_reload_back_to_the_unusable_address_of_the_start_up_fails(cluster, tmp_path):
+    agent = Agent(cluster, tmp_path, f"{FOREIGN}:7380")
+    for port in (7381, 7380):
+        with pytest.raises(Unfit, match=f"HTTP at {FOREIGN}:{port}: .* keeps trying"):
+            agent.reload(f"{FOREIGN}:{port}")
