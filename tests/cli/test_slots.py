@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevCluster
+from polity_cli.system.processes import is_running, signal_all
 from tests.cli.on_nodes import ask, run
 from tests.docs.command_lines import ROOT
 
@@ -71,12 +73,19 @@ def test_a_release_that_does_not_run_is_explained_in_one_line(nodes: DevCluster)
     assert deploy("n1", "2.3") == deploy("n2", "2.3") == []
 
 
+def _install_on_deploy(directory: Path, run_deploy: str, role: str = "deploy") -> Path:
+    """Install the sample handler with this script as `run-deploy`, and return the handler's path."""
+    (directory / "run-deploy").write_text(f"#!/bin/sh\n{run_deploy}\n")
+    (directory / "run-deploy").chmod(0o755)
+    (directory / "polity").symlink_to(Path(sys.executable).with_name("polity"))
+    handler = Path(shutil.copy(ROOT / "docs/samples/serf/on-deploy", directory))
+    handler.write_text(handler.read_text().replace("polity run deploy ", f"polity run {role} "))
+    return handler
+
+
 @pytest.mark.slow
 def test_on_deploy_logs_a_failed_release_with_the_advice_of_the_notification(nodes, tmp_path) -> None:
-    handler = shutil.copy(ROOT / "docs/samples/serf/on-deploy", tmp_path)
-    (tmp_path / "run-deploy").write_text('#!/bin/sh\necho "deploying $1"; exit 1\n')
-    (tmp_path / "run-deploy").chmod(0o755)
-    (tmp_path / "polity").symlink_to(Path(sys.executable).with_name("polity"))
+    handler = _install_on_deploy(tmp_path, 'echo "deploying $1"; exit 1')
 
     def deploy(node, slot_id):
         command = ["sh", handler, "--run", slot_id, "2.1"]
@@ -84,9 +93,31 @@ def test_on_deploy_logs_a_failed_release_with_the_advice_of_the_notification(nod
 
     assert deploy("n1", "2.1").stdout == "deploying 2.1\n"
     repeated = deploy("n2", "2.1")
-    assert f"SuccessExitStatus={repeated.returncode} " in Path(handler).read_text()
+    assert f"SuccessExitStatus={repeated.returncode} " in handler.read_text()
     assert "it has already failed on n1 (exited with status 1" in repeated.stderr
     advice = "To try again, use a later ID"
     assert advice in repeated.stderr
     assert f"see `polity slots deploy`. {advice}" in run(nodes["n2"], "status", "--json", code=3)[0]
     assert deploy("n2", "2.1-1").stdout == "deploying 2.1\n"
+
+
+@pytest.mark.slow
+def test_a_rollback_on_another_node_leaves_both_daemons_running_as_the_guide_warns(nodes, tmp_path) -> None:
+    guide = (ROOT / "docs/guides/elections.md").read_text()
+    section = " ".join(guide.partition("### On a user event")[2].partition("\n#")[0].split())
+    assert re.search(r"different node.* two versions can be running .*\[service\]\(services\.md\)", section)
+
+    upgrade, rollback = re.findall(r'serf event -coalesce=false deploy "?([^"\n]+)', guide)[-2:]
+    handler = _install_on_deploy(
+        tmp_path, 'sleep 600 >/dev/null 2>&1 & echo "$1 $POLITY_NODE $!"', "rollback"
+    )
+    daemons = {}
+    try:
+        for node, event in (("n1", upgrade.split()), ("n2", rollback.split())):
+            command = ["sh", handler, "--run", event[0], event[-1]]
+            output = subprocess.check_output(command, env=nodes[node].env, text=True, timeout=60)
+            release, ran_on, pid = output.split()
+            daemons[int(pid)] = f"{release} on {ran_on}"
+        assert [name for pid, name in daemons.items() if is_running(pid)] == ["2.2 on n1", "2.1 on n2"]
+    finally:
+        signal_all(daemons, signal.SIGKILL)
