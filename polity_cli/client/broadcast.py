@@ -7,6 +7,7 @@ In this module, `pace` is the timing of an operation's retries.
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from math import inf
 from typing import NamedTuple
 
 from polity_cli.client.backlog import Backlog
@@ -164,6 +165,8 @@ class Broadcaster:
         self.backlog: Backlog | None = None
         """If set, it delays retries and deadlines while the hooks are busy."""
         self.waits_for_agent = False
+        self.caller_deadline_s = inf
+        """When the caller gives up, whatever an operation's deadline is. It limits the wait for the agent."""
         self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
         self._attempts: set[bytes] = set()
@@ -192,7 +195,7 @@ class Broadcaster:
         silence for an answer, and would be over before its message has left this node.
         """
         if self.waits_for_agent:
-            self.network.allow_slow_agent(deadline.at_s)
+            self.network.allow_slow_agent(min(deadline.at_s, self.caller_deadline_s))
 
     def drive(
         self,

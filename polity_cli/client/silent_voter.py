@@ -1,4 +1,4 @@
-"""Explains a lack of votes: the voters are gone, a handler blocks Serf, or this node's agent is down."""
+"""Explains a lack of votes: the voters are gone, a handler blocks Serf, or this node's agent is at fault."""
 
 import os
 from contextlib import suppress
@@ -8,6 +8,7 @@ from polity_cli.client.lost_majority import lost_majority_advice
 from polity_cli.client.session import Session
 from polity_cli.errors import FoundingRefused, NoQuorum, NotFounded, OutcomeUnknown, PolityError, SerfError
 from polity_cli.system.clock import Deadline
+from polity_cli.transport.direct import AGENT_WAIT_LIMIT_S
 from polity_cli.transport.endpoint import peers_of
 
 _PROBE_S = 1.0
@@ -34,12 +35,25 @@ def explain_missing_votes(session: Session, error: PolityError) -> None:
     may_take_effect = isinstance(error, OutcomeUnknown)
     if not isinstance(error, FoundingRefused) and (cause := lost_majority_advice(session)):
         _add_cause(error, cause, keeps_hint=may_take_effect)
+    if cause := slow_agent_cause(session):
+        _add_cause(error, cause, keeps_hint=True)
     if "SERF_EVENT" in os.environ and not session.stop.is_set():
         with suppress(SerfError):
             if cause := _local_cause(session):
                 _add_cause(error, cause, keeps_hint=may_take_effect)
             elif cause := _remote_cause(session):
                 _add_cause(error, cause, keeps_hint=True)
+
+
+def slow_agent_cause(session: Session) -> str | None:
+    """Return a hint about the local agent if it has used up much of the session's time. Thread-safe."""
+    delay_s = session.connections.network.agent_delay_s
+    if delay_s <= AGENT_WAIT_LIMIT_S:
+        return None
+    return (
+        f"`polity agent` on {session.node} is slow or hung, and did not respond for {delay_s:.0f} s in "
+        "total; run `polity doctor` on that node"
+    )
 
 
 def _add_cause(error: PolityError, cause: str, *, keeps_hint: bool) -> None:

@@ -19,6 +19,11 @@ def is_patient(session: Session) -> bool:
     return getattr(session.voters, "is_patient", False)
 
 
+def limit_patience(session: Session, deadline_s: float) -> None:
+    """Wait for a slow agent as if no request had a later deadline than this, by `monotonic`."""
+    session.voters.caller_deadline_s = deadline_s
+
+
 def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
     """Return a role's tenure, or None if no quorum answers in time over direct connections."""
     if not is_direct(session):

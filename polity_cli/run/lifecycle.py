@@ -25,8 +25,11 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from polity_cli.client.client import Client
+from polity_cli.client.session import Session
+from polity_cli.client.silent_voter import slow_agent_cause
 from polity_cli.config.settings import Settings
 from polity_cli.errors import PolityError
+from polity_cli.operations.direct_reads import limit_patience
 from polity_cli.operations.rescue_wait import RescueWatch, recognising_rescues
 from polity_cli.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.run.acquiring.earlier_work import wait_for_earlier_work
@@ -55,6 +58,8 @@ def attempt_steps(attempt: Attempt) -> Confirmed | None:
         won = resume(attempt, run.progress.stage)
     else:
         session.waits_for_agent = not run.spec.is_service
+        if run.spec.is_block:  # its caller does not wait for a request that is under way
+            limit_patience(session, run.waiter.limit.deadline_s)
         seat = run.chooser.choose(session, settings, run.progress)
         if seat is None:
             return None
@@ -95,6 +100,8 @@ class Run:
         """The name of this node, once the run has reached Serf."""
         self.uses_hooks = False
         self.has_started = False
+        self._session: Session | None = None
+        """The session of the attempt that is under way."""
         self._settings = LastGoodSettings(client, load_settings, frontend) if load_settings else None
         self._owns_reporter = reporter is None
         self._parts = RunParts.of(
@@ -202,6 +209,12 @@ class Run:
         """The reason why the run has not acquired the role yet, if known. Any thread may read this."""
         return self._parts.why_waiting
 
+    @property
+    def slow_agent(self) -> str | None:
+        """How the local agent has delayed the current attempt, if it has. Any thread may read this."""
+        session = self._session
+        return None if session is None else slow_agent_cause(session)
+
     def _attempt(self) -> Confirmed | None:
         """Perform `attempt_steps` with a new session and the current settings."""
         run = self._parts
@@ -216,7 +229,11 @@ class Run:
         ):
             self.node = session.node
             self.uses_hooks = not session.has_agent
-            return attempt_steps(Attempt(run, session, settings, gate))
+            self._session = session
+            try:
+                return attempt_steps(Attempt(run, session, settings, gate))
+            finally:
+                self._session = None
 
     def _stop_reporting(self) -> None:
         if self._owns_reporter:

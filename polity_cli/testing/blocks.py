@@ -56,7 +56,7 @@ class Blocks:
 class FakeRun:
     """Replaces `lifecycle.Run` in the fake. A vacant role goes to the block that has waited longest."""
 
-    why_waiting = None
+    why_waiting = slow_agent = None
     uses_hooks = False
 
     def __init__(

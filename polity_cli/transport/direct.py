@@ -36,6 +36,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
+from polity_cli.system.stop import Stop
 from polity_cli.transport.access import AgentAddress
 from polity_cli.transport.agent_link import (
     ABSENT,
@@ -47,14 +48,17 @@ from polity_cli.transport.agent_link import (
 )
 from polity_cli.transport.announcements import Announcement
 from polity_cli.transport.port import GOSSIP_TICK_S, Addressing, Node, Received
+from polity_cli.transport.questions import question
 from polity_cli.transport.serf_fallback import SerfFallback
 from polity_cli.transport.sightings import WON
-from polity_cli.transport.slow_agent import is_large_cluster, wait_until_s
+from polity_cli.transport.slow_agent import AgentDelays, is_large_cluster, wait_until_s
 from polity_cli.wire import codec
 from polity_cli.wire.frames import MAX_BYTES, REPLY_BYTES
 
 AGENT_WAIT_LIMIT_S = 1.0
 """How long non-holders wait for a silent agent. They risk no role, so they can allow for a busy machine."""
+AGENT_HUNG_S = 5.0
+"""A standby stops trusting the ledger after this silence. A busy host can delay an agent for four seconds."""
 _SHORT_LEASE_S = 4
 _SHORT_LEASE_QUERY_AFTER_S = 2 * HEARTBEAT_S
 """The same wait when renewing a short lease, which needs most of its time for the Serf fallback."""
@@ -66,6 +70,8 @@ A Serf response fits only a few roles, so one Serf query would lead to hundreds 
 _BULK_MESSAGES = (ListBallots, ListRegisters, ListLeases, PrepareMany, AcceptMany, RenewMany)
 MEMBERS_CACHE_S = 1.0
 """How long Serf's member list is cached. Serf itself needs several seconds to notice a failed node."""
+PING = question("", {})
+"""A question without a topic. An agent answers it at once, without its disk."""
 
 own_agent_unavailable = threading.Event()
 """Set in `polity agent` while it starts or stops. Its threads then retry, instead of querying Serf."""
@@ -149,6 +155,7 @@ class DirectNetwork:
         self._is_agent_silent = self._has_agent_replied = False
         self._silent_since_s: float | None = None
         """When the agent last replied or, if that was before the latest request, was first asked again."""
+        self._delays = AgentDelays()
         self._deadline_s = -inf
         """The deadline of the current operation, if that may wait for a slow agent."""
         self._is_large_cluster: bool | None = None
@@ -177,6 +184,7 @@ class DirectNetwork:
         self.own_voter = ""
         self.undecodable = 0
         self.avoids_serf = False
+        self._delays = AgentDelays()
         if monotonic() >= self._members_until_s:
             self._by_serf.assume_members(voters)
 
@@ -228,7 +236,48 @@ class DirectNetwork:
     @property
     def _agent_awaited_until_s(self) -> float:
         """The time before which the agent's silence alone causes no Serf query."""
-        return -inf if self._silent_since_s is None else wait_until_s(self._silent_since_s, self._deadline_s)
+        if self._silent_since_s is None:
+            return -inf
+        return wait_until_s(self._silent_since_s - self._delays.earlier_s, self._deadline_s)
+
+    @property
+    def _is_reply_due(self) -> bool:
+        """Whether a healthy agent would not be silent. It sends heartbeats while answers are expected."""
+        if self._silent_since_s is None:
+            return False
+        return not self._has_agent_replied or self._is_agent_silent or self.expects_answers
+
+    @property
+    def agent_delay_s(self) -> float:
+        """How long the agent has kept this session waiting, including its current silence. Thread-safe."""
+        return self._delays.total_s
+
+    def is_agent_hung(self, node: str, stop: Stop) -> bool:
+        """Return whether the agent stays silent for AGENT_HUNG_S, which this may take. `node` is this node.
+
+        Nothing is sent to other nodes. Call this only between operations, because it discards their replies.
+        """
+        self.forget()
+        while self._next_direct() is not None:
+            pass  # earlier replies do not show that the agent still runs
+        self._link.ask(PING, [node])
+        hung_at_s = self._note_request() + AGENT_HUNG_S
+        while not stop.is_set():
+            self._next_direct()
+            if self._has_agent_replied or not self._link.is_open:
+                break
+            if monotonic() >= hung_at_s:
+                self._is_agent_silent = True
+                return True
+            self._link.wait(GOSSIP_TICK_S)
+        return False
+
+    def _note_request(self) -> float:
+        """Record that the agent owes a reply, and return since when it has owed one."""
+        if self._silent_since_s is None or (self._has_agent_replied and not self._is_agent_silent):
+            self._silent_since_s = monotonic()
+        self._has_agent_replied = False
+        return self._silent_since_s
 
     def ask(self, message: Query, *, again: bool) -> None:
         nodes = [message.node] if isinstance(message, AskEnd) else []
@@ -246,9 +295,7 @@ class DirectNetwork:
             self._ask_by_serf(message, again)
             return
         request = self._add_request(number, message, again, self._recipients(message, nodes))
-        if self._has_agent_replied or self._silent_since_s is None:
-            self._silent_since_s = request.sent_at_s
-        self._has_agent_replied = False
+        self._note_request()
         self._link.awaited_until_s = self._agent_awaited_until_s
         is_agent_hung = self._is_agent_silent and request.sent_at_s >= self._agent_awaited_until_s
         # Gossip may still reach voters that Serf does not show as alive.
@@ -292,7 +339,9 @@ class DirectNetwork:
         return self._voters()
 
     def _add_request(self, number: int, message: Query, again: bool, asked: set[str]) -> _SentRequest:
-        wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder else self._wait_limit_s
+        # A slow agent gets only what is left of its allowance (`_agent_awaited_until_s`).
+        is_slow = self._delays.is_slow and self._deadline_s > -inf
+        wait_s = QUERY_AFTER_S if self._by_serf.is_for_holder or is_slow else self._wait_limit_s
         self._requests[number] = _SentRequest(message, again, asked, monotonic(), wait_s)
         return self._requests[number]
 
@@ -347,6 +396,8 @@ class DirectNetwork:
                 return None
             due_s = (request.query_at_s for request in self._requests.values() if not request.is_queried)
             self._wait(min([deadline_s, *due_s]))
+            if self._link.is_open and self._is_reply_due:
+                self._delays.add_wait(monotonic() - now_s)
 
     def _count_undecodable(self) -> None:
         self.undecodable += self._by_serf.undecodable
@@ -394,8 +445,13 @@ class DirectNetwork:
     def _next_direct(self) -> Received | None:
         for number, node, answer in unread_replies(self._link):
             self._is_agent_silent = False
-            self._has_agent_replied = True
             self._silent_since_s = monotonic()
+            self._delays.end_silence()
+            # A late reply to an earlier operation does not show that the agent has read the current request.
+            if not self._is_leftover(number, answer):
+                self._has_agent_replied = True
+            elif number == NOTICE:
+                continue
             if number == NOTICE and answer == ABSENT:
                 for waiting in self._requests.values():
                     waiting.absent.add(node)
@@ -420,6 +476,16 @@ class DirectNetwork:
             except codec.Garbled:
                 self.undecodable += 1
         return None
+
+    def _is_leftover(self, number: int, answer: bytes | None) -> bool:
+        """Return whether requests are under way, and a reply or a notice concerns only earlier ones."""
+        if number != NOTICE:
+            numbers = [number]
+        elif answer and answer != ABSENT:
+            numbers = msgpack.unpackb(answer)
+        else:
+            return False
+        return bool(self._requests) and self._requests.keys().isdisjoint(numbers)
 
     def _handle_notice(self, overdue: str, finished: list[int]) -> None:
         for number, request in self._requests.items():

@@ -24,6 +24,7 @@ def test_an_error_that_leaves_two_sessions_gets_each_cause_once(kind, local_caus
     monkeypatch.setattr(silent_voter, "lost_majority_advice", lambda _: "gone")
     monkeypatch.setattr(silent_voter, "_local_cause", lambda _: local_cause)
     monkeypatch.setattr(silent_voter, "_remote_cause", lambda _: "remote")
+    monkeypatch.setattr(silent_voter, "slow_agent_cause", lambda _: None)
     error = kind("too few votes", hint="retry")
     for _ in range(2):
         silent_voter.explain_missing_votes(Mock(stop=Stop()), error)

@@ -11,26 +11,35 @@ n1 to n5 vote, and n6 holds the role. A large cluster has eleven live nodes or m
     SA7  a take-over that times out blames the voters only if they are silent
     SA8  a roll call hears a voter that Serf shows as leaving
     SA9  a probe that Serf has no room for proves nothing, and the take-over continues once there is room
+    SA10 a take-over takes about as long with a late agent as with a hung one
+    SA11 a block waits for its agent only for a share of its own time limit
+    SA12 an error names the agent if, and only if, that has delayed the command
 """
 
 import random
 import tempfile
 from functools import partial
 from math import inf
+from unittest.mock import Mock
 
 import pytest
 
 from polity_cli.client.client import Client
 from polity_cli.client.connections import HolderTerms
+from polity_cli.client.silent_voter import explain_missing_votes
 from polity_cli.consensus.operation import Verdict
+from polity_cli.election import take_over
 from polity_cli.election.request import ElectionRequest
 from polity_cli.election.steps import run_election
 from polity_cli.election.take_over import TakeOver
 from polity_cli.errors import NoQuorum, OutcomeUnknown
 from polity_cli.membership.voters import answering_voters
 from polity_cli.operations.holder_notes import holder_note
+from polity_cli.operations.holder_probe import probe_holder
 from polity_cli.operations.voter_list import roll_call
-from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.run.frontend import Frontend
+from polity_cli.run.lifecycle import Run
+from polity_cli.run.spec import BlockSpec, CommandSpec, RunSpec
 from polity_cli.run.waiting.seats import Seats
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.direct import AGENT_WAIT_LIMIT_S
@@ -53,16 +62,21 @@ SPARE = SPARES[0]
 
 
 class _StallingAgent(TimedAgent):
-    """Reads no request of a local process before `stalled_until_s`."""
+    """Reads no request of a local process before `stalled_until_s`, or reads each one `late_s()` late."""
 
     stalled_until_s = 0.0
+    late_s = None
 
     def __init__(self, net, node):
         super().__init__(net, node)
         self.voters = lambda: VOTERS
 
     def request(self, caller, *request):
-        if self.net.now_s >= self.stalled_until_s:
+        if self.late_s is not None:
+            at_s = self.net.now_s + self.late_s()
+            self.net.at(at_s, super().request, caller, *request)
+            self.net.at(at_s, caller.on_arrival)
+        elif self.net.now_s >= self.stalled_until_s:
             super().request(caller, *request)
         else:
             self.net.at(self.stalled_until_s, self.request, caller, *request)
@@ -261,14 +275,24 @@ def all_agents_hang_and_the_holder_is_dead(make):
 def an_agent_hangs_just_before_a_probe(make):
     """Serf shows the holder as failed, but it still answers."""
 
-    def ask_agents(*question):
+    def stall_and_probe(*arguments):
         site.stall([SPARE])
-        return iter(())
+        return probe_holder(*arguments)
 
     site = make()
     site.cluster.status[HOLDER] = "failed"
-    site.patch.setattr(Client.dialer, "ask_agents", ask_agents)
+    site.patch.setattr(Client.dialer, "ask_agents", lambda *_: iter(()))
+    site.patch.setattr(take_over, "probe_holder", stall_and_probe)
     require(site.run([SPARE], elect) == [Verdict.LOST], "SA3: a holder that answers was replaced")
+
+
+def a_late_agent_answers_earlier_requests_during_a_probe(make):
+    site = make()
+    site.cluster.stop_agent(HOLDER)
+    site.cluster.status[HOLDER] = "failed"
+    for late_s in (0.6, 0.9, 1.2, 1.5, 2, 2.5, 3, 4):
+        site.cluster.agent(SPARE).late_s = lambda late_s=late_s: late_s
+        require(site.run([SPARE], elect) == [Verdict.LOST], "SA3: a holder that answers was replaced")
 
 
 def probes_have_a_long_timeout(make):
@@ -401,6 +425,58 @@ def serf_is_busy_and_the_holder_is_dead(make):
     check_one_winner("SA9", site.run([SPARE], elect), [SPARE])
 
 
+def an_agent_is_late_during_a_take_over(make):
+    def take_over_s(role, late_s):
+        site.cluster.agent(SPARE).late_s = late_s
+        require(site.run([SPARE], partial(elect, role=role)) == [Verdict.WON], f"SA10: {role}: no take-over")
+        return site.now_s
+
+    site = make()
+    delays = {f"{s} s late": lambda s=s: s for s in (0.9, 2, 3)}
+    delays |= {f"runs every {s} s": lambda s=s: s - site.cluster.now_s % s for s in (1.5, 3)}
+    site.run([HOLDER], lambda session: [session.elect(role) for role in delays])
+    site.kill_holder()
+    site.patch.setattr(take_over, "turn_s", lambda *_: 0.0)
+    hung_s = take_over_s(ROLE, lambda: inf)
+    for role, late_s in delays.items():
+        extra_s = take_over_s(role, late_s) - hung_s
+        require(extra_s < 2, f"SA10: an agent that is {role} costs {extra_s:.1f} s more than a hung one")
+
+
+def a_block_has_little_time(make):
+    def hold(wait_s, _):
+        spec = RunSpec(f"role{wait_s}", BlockSpec(), wait=True, wait_for_s=wait_s)
+        run = Run(spec, Mock(), site.cluster.client(SPARE), Frontend(ProcessStop()))
+        run.acquire().lock.close()
+
+    site = make()
+    site.become_another_user()
+    site.stall([SPARE])
+    for wait_s, first_query_s in ((2, 1), (9, 3), (60, 5)):
+        site.run([SPARE], partial(hold, wait_s))
+        require(site.now_s < wait_s, f"SA11: a wait of {wait_s} s took {site.now_s:.1f} s")
+        site.check_first_query("SA11", first_query_s)
+
+
+def the_time_runs_out_behind_a_late_agent(make):
+    def hint(session):
+        with pytest.raises(NoQuorum) as raised:
+            elect(session, timeout_s=8)
+        explain_missing_votes(session, raised.value)
+        return raised.value.hint
+
+    site = make()
+    site.kill_holder()
+    for late_s in (2, inf):
+        site.cluster.agent(SPARE).late_s = lambda late_s=late_s: late_s
+        (text,) = site.run([SPARE], hint)
+        require(f"`polity agent` on {SPARE} is slow" in text, f"SA12: the hint is {text!r}")
+
+    site.cluster.faults = [Only(Way.ANSWER, Slow(node, 4)) for node in VOTERS]
+    (text,) = site.run(["n8"], hint)
+    require("`polity agent` on" not in text, f"SA12: the hint for slow voters is {text!r}")
+
+
 SCENARIOS = (
     all_agents_are_slow,
     the_voters_are_slow_too,
@@ -411,6 +487,7 @@ SCENARIOS = (
     an_agent_hangs,
     all_agents_hang_and_the_holder_is_dead,
     an_agent_hangs_just_before_a_probe,
+    a_late_agent_answers_earlier_requests_during_a_probe,
     probes_have_a_long_timeout,
     others_do_not_wait,
     the_port_is_closed,
@@ -421,6 +498,9 @@ SCENARIOS = (
     serf_shows_a_running_voter_as_leaving,
     serf_is_busy_and_only_a_query_reaches_the_holder,
     serf_is_busy_and_the_holder_is_dead,
+    an_agent_is_late_during_a_take_over,
+    a_block_has_little_time,
+    the_time_runs_out_behind_a_late_agent,
 )
 
 

@@ -57,6 +57,11 @@ class SimAgent:
         self._notified.clear()
         self._post(caller, number)
 
+    def ping(self, caller, process, number):
+        """Answer a question that does not leave the node, and so takes no time."""
+        process.send(number, self.node, b"")
+        self._notified.clear()
+
     def receive(self, parcel):
         """Pass an answer to the router. Returns False if it is not awaited, for example a duplicate."""
         on_answer = self._pending.pop((parcel.caller, parcel.number, parcel.source), None)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from polity_cli.consensus.messages import Announce, Query
-from polity_cli.transport.direct import DirectNetwork
+from polity_cli.transport.direct import PING, DirectNetwork
 from polity_cli.transport.port import Addressing, Node, Received
 from polity_cli.transport.sightings import WON
 from polity_cli.wire import codec
@@ -27,7 +27,7 @@ class SimPort:
 
     is_active = True
     is_asked = True
-    answer_s = 0.0
+    answer_s = agent_delay_s = 0.0
     has_serf = works = True
     has_agent = is_for_holder = expects_answers = may_be_unsent = avoids_serf = False
 
@@ -163,11 +163,18 @@ class SimLink:
         self._asked += 1
         if not self.is_open or data == WON:
             return self._asked
-        if nodes is None:
+        if data == PING:
+            self._agent.ping(self._caller, self._process, self._asked)
+        elif nodes is None:
             self._net.broadcast(self._caller, Way.NEWS, self._asked, data)
         else:
             self._agent.request(self._caller, self._process, self._asked, nodes, data)
         return self._asked
+
+    def wait(self, timeout_s: float) -> None:
+        """Wait between two operations. Late answers through Serf must not end the wait."""
+        self._caller.forget()
+        self._caller.wait(self._net.now_s + timeout_s)
 
     def next(self) -> tuple[int, str, bytes | None] | None:
         if not self.is_open:
