@@ -1,6 +1,7 @@
 """Injected bugs in the choice between waiting for the local agent and querying Serf."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from inspect import getmodule, getsource
 from math import inf
@@ -11,13 +12,15 @@ from polity_cli.client import queries
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.election import take_over
 from polity_cli.operations import holder_notes, holder_probe, voter_list, waiters
-from polity_cli.run.waiting import seats
+from polity_cli.run import lifecycle
+from polity_cli.run.waiting import seats, waiter
 from polity_cli.transport import direct, slow_agent
 from polity_cli.transport.direct import DirectNetwork
 from tests.checkers.operation import Violation
 from tests.planted_bugs.checks import Finding
 from tests.planted_bugs.registry import bug
 from tests.simulation import slow_agents as scenarios
+from tests.simulation.runs import hung_agents
 
 
 @dataclass(frozen=True)
@@ -31,6 +34,22 @@ class SlowAgents:
     def run(self, *, with_trace=True):
         try:
             scenarios.simulate(self.scenario, seed=0)
+        except Violation as violation:
+            return Finding("one scenario", str(violation))
+        return Finding("one scenario")
+
+
+@dataclass(frozen=True)
+class HungAgents:
+    """Runs a scenario of `simulation/runs/hung_agents.py`."""
+
+    breaks: str
+    scenario: Callable
+    name: ClassVar = "hung agents"
+
+    def run(self, *, with_trace=True):
+        try:
+            self.scenario(seed=0)
         except Violation as violation:
             return Finding("one scenario", str(violation))
         return Finding("one scenario")
@@ -92,12 +111,20 @@ def the_wait_for_an_agent_has_no_upper_limit(patch):
 
 @bug(SlowAgents("SA2", scenarios.all_agents_hang_and_the_holder_is_dead))
 def each_request_waits_for_a_hung_agent_again(patch):
-    _edit(patch, DirectNetwork, "ask", "self._silent_since_s is None", "True")
+    _edit(patch, DirectNetwork, "_note_request", "self._silent_since_s is None", "True")
 
 
 @bug(SlowAgents("SA3", scenarios.an_agent_hangs_just_before_a_probe))
 def a_probe_inherits_the_wait_of_the_previous_request(patch):
     _edit(patch, DirectNetwork, "forget", "self._deadline_s = -inf", "pass")
+
+
+@bug(
+    SlowAgents("SA3", scenarios.an_agent_hangs_just_before_a_probe),
+    SlowAgents("SA3", scenarios.a_late_agent_answers_earlier_requests_during_a_probe),
+)
+def a_late_reply_shows_that_a_probe_has_left_the_node(patch):
+    patch.setattr(DirectNetwork, "_is_leftover", lambda *_: False)
 
 
 @bug(SlowAgents("SA3", scenarios.probes_have_a_long_timeout))
@@ -168,3 +195,53 @@ def a_late_probe_shows_that_the_holder_is_gone(patch):
 @bug(SlowAgents("SA9", scenarios.serf_is_busy_and_the_holder_is_dead))
 def a_delayed_probe_never_counts(patch):
     _edit(patch, DirectNetwork, "_send_due_queries", "self.has_queried = ", "")
+
+
+@bug(SlowAgents("SA10", scenarios.an_agent_is_late_during_a_take_over))
+def each_reply_restarts_the_wait_for_a_slow_agent(patch):
+    patch.setattr(slow_agent, "_LATE_S", inf)
+
+
+@bug(SlowAgents("SA10", scenarios.an_agent_is_late_during_a_take_over))
+def a_slow_agent_always_gets_another_second(patch):
+    patch.setattr(slow_agent.AgentDelays, "is_slow", False)
+
+
+@bug(SlowAgents("SA11", scenarios.a_block_has_little_time))
+def a_block_waits_for_its_agent_beyond_its_time_limit(patch):
+    patch.setattr(lifecycle, "limit_patience", lambda *_: None)
+
+
+@bug(SlowAgents("SA12", scenarios.the_time_runs_out_behind_a_late_agent))
+def no_error_names_a_slow_agent(patch):
+    patch.setattr(DirectNetwork, "agent_delay_s", 0.0)
+
+
+@bug(SlowAgents("SA12", scenarios.the_time_runs_out_behind_a_late_agent))
+def an_agent_is_blamed_for_slow_voters(patch):
+    patch.setattr(slow_agent, "_LATE_S", 0.0)
+
+
+@bug(HungAgents("HA1", hung_agents.the_holder_stops_or_dies))
+def a_standby_trusts_the_ledger_of_a_hung_agent(patch):
+    patch.setattr(DirectNetwork, "is_agent_hung", lambda *_: False)
+
+
+@bug(HungAgents("HA1", hung_agents.the_waiters_ahead_have_left))
+def a_standby_reads_its_position_from_the_ledger_of_a_hung_agent(patch):
+    patch.setattr(seats, "_ignoring_ledger", nullcontext)
+
+
+@bug(HungAgents("HA2", hung_agents.the_agent_is_late))
+def a_standby_takes_a_late_agent_for_hung(patch):
+    patch.setattr(direct, "AGENT_HUNG_S", 3.0)
+
+
+@bug(HungAgents("HA3", hung_agents.the_agent_continues))
+def a_standby_never_returns_to_its_ledger(patch):
+    _edit(patch, seats.Seats, "check_agent", "= is_in_use and", "= was_hung or is_in_use and")
+
+
+@bug(HungAgents("HA4", hung_agents.the_wait_has_a_limit))
+def a_check_of_the_agent_outlasts_the_wait(patch):
+    patch.setattr(waiter, "AGENT_HUNG_S", 0.0)

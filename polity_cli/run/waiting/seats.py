@@ -13,7 +13,8 @@ rarely, or when notifications show enough handovers to bring them near the front
 therefore independent of the queue length.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
 from math import inf
 
 from polity_cli.client.session import Session
@@ -27,6 +28,7 @@ from polity_cli.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
 from polity_cli.run.takeover import FIRST_LEASE_S
 from polity_cli.run.waiting.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
+from polity_cli.system.log import logger
 
 POLL_S = 0.5
 """The polling interval for changes that cause no notification: local locks, renewals and Serf membership."""
@@ -154,6 +156,7 @@ class Seats:
         self.is_served = False
         """Whether the local agent sends notifications for the seats."""
         self.is_outdated = True
+        self._is_agent_hung = False
         self.position = Position()
         self._view = QueueView(spec.role, session.node)
         self.spec = spec
@@ -200,11 +203,31 @@ class Seats:
 
         A read that may wait for a slow agent gets the run's `timeout_s`, as an election does.
         """
+        if self._is_agent_hung:
+            session.waits_for_agent = False
         if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
             limit_s = max(QUERY_TIMEOUT_S, timeout_s) if is_patient(session) else QUERY_TIMEOUT_S
-            self._read(session, own, Deadline(limit_s))
+            with _ignoring_ledger(session) if self._is_agent_hung else nullcontext():
+                self._read(session, own, Deadline(limit_s))
             self._read_s = monotonic()
             self.is_outdated = False
+
+    def check_agent(self, session: Session) -> bool:
+        """Find out whether this node's voter hangs, and return whether that has changed.
+
+        The ledger of a hung agent shows no release, and for another minute shows a lease that was just
+        renewed (`voter/bound.py`). The hints then come from the other voters. This can take AGENT_HUNG_S.
+        """
+        was_hung = self._is_agent_hung
+        is_in_use = session.has_agent and (self.is_local or was_hung)
+        self._is_agent_hung = is_in_use and session.connections.network.is_agent_hung(
+            self._node, session.stop
+        )
+        if self._is_agent_hung == was_hung:
+            return False
+        logger.debug("%s: `polity agent` %s", self.spec.role, "no longer hangs" if was_hung else "hangs")
+        self.is_outdated = True
+        return True
 
     def update_position(self, session: Session) -> None:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
@@ -394,7 +417,7 @@ class Seats:
 
     def _read(self, session: Session, own: Place | None, deadline: Deadline) -> None:
         """Read the hints of all seats."""
-        self.is_local = has_local_queues(session, deadline)
+        self.is_local = not self._is_agent_hung and has_local_queues(session, deadline)
         first, *others = self.all
         for seat in self.all:
             seat.notified_term = 0
@@ -437,3 +460,14 @@ class Seats:
             # reliable.
             seat.hint = seat.hint._replace(lease_ms=0)
             seat.lease_until_s = 0.0
+
+
+@contextmanager
+def _ignoring_ledger(session: Session) -> Iterator[None]:
+    """Apply `Session.ignore_ledger` only within this context. The later steps of a run need the ledger."""
+    reader = session.ledger_reader
+    session.ignore_ledger()
+    try:
+        yield
+    finally:
+        session.ledger_reader = reader

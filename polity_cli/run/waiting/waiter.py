@@ -41,6 +41,7 @@ from polity_cli.run.waiting.wait_limit import WaitLimit
 from polity_cli.run.waiting.wait_messages import WaitMessages
 from polity_cli.system.clock import monotonic, uniform
 from polity_cli.system.log import logger
+from polity_cli.transport.direct import AGENT_HUNG_S
 
 _MAX_INTERVAL_S = 55.0
 """The longest interval between a waiter's renewals and quorum queries.
@@ -277,6 +278,11 @@ class Waiter:
                 raise all_held(session, seats.as_last_held(), takes_over=self._spec.takes_over)
 
             if self._member.maintain(session, seats, now_s, check_eligible):
+                continue
+
+            # A check of a silent agent must not delay a request for the role, or the end of the wait.
+            is_idle = self._spec.wait and min(due_s, self.limit.deadline_s) > now_s + AGENT_HUNG_S
+            if is_idle and seats.check_agent(session):
                 continue
 
             self._poll_at_s = min(due_s, ask_at_s, self._member.maintain_at_s(seats), seats.poll_at_s())
