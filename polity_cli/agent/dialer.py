@@ -8,5 +8,7 @@ from polity_cli.serf.member_snapshot import SnapshotClient
 class AgentDialer(Dialer):
     """Opens Serf connections that share their member list."""
 
+    samples_spares = True
+
     def serf(self, settings: Settings, limit_s: float) -> SnapshotClient:
         return open_client(SnapshotClient, settings, limit_s)

@@ -338,6 +338,7 @@ class Client:
             node=node,
             send_to_agents=connections.send_to_agents,
             known=learned if is_reusable else None,
+            samples_spares=self.dialer.samples_spares,
         )
         # A holder keeps the spelling under which it has won.
         spellings = {holding.role: holding.role} if holding and holding.role else self._spellings

@@ -126,6 +126,8 @@ class Dialer:
     """Supplies a client's connections and threads. The simulators replace it."""
 
     has_reports = True
+    samples_spares = False
+    """Whether sessions without a quorum ask only a few of the spares (`large_groups.sample_of`)."""
 
     def start_thread(self, name: str, work: Callable[[], object]) -> None:
         """Run `work` in a new thread. Raises RuntimeError if the thread cannot be started."""

@@ -5,7 +5,7 @@ the nodes to ask. A bootstrap still needs every tagged node, the voters still se
 newcomer, and any sign of a second cluster makes a node ask all others.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from enum import Enum, auto
 
 from polity_cli.client.agent_records import SendToAgents, first_pages, whole_record
@@ -17,7 +17,8 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, LEAVING, Node
-from polity_cli.transport.spares import NO_CLUSTER, has_live_quorum
+from polity_cli.transport.slow_agent import is_large_cluster
+from polity_cli.transport.spares import NO_CLUSTER, cluster_label, has_live_quorum
 
 _SAMPLE = 3
 """How many replaceable nodes are asked for the voter list. Two answers are enough, so one node may hang."""
@@ -62,6 +63,29 @@ def skipped_newcomers(sender: str, members: Collection[Node], voter_list: VoterL
     if sender in listed or not is_large_group(members) or not has_live_quorum(members, voter_list):
         return set()
     return {node.name for node in members if node.auto == NO_CLUSTER} - listed
+
+
+def presumed_spares(members: Collection[Node], voter_list: VoterList) -> list[str]:
+    """Return the live nodes of a large cluster that are spares if `voter_list` is current, sorted by name.
+
+    Nodes whose tags show another cluster are never among them.
+    """
+    if not is_large_cluster(members):
+        return []
+    labels = cluster_label(voter_list), NO_CLUSTER, LEAVING
+    replaceable = {node.name for node in members if node.is_live_voter and node.auto in labels}
+    return sorted(replaceable - {entry.node for entry in voter_list.voters})
+
+
+def sample_of(spares: Sequence[str], start: float) -> set[str]:
+    """Return the few spares that an agent without a quorum asks. `start` is a random number from 0 to 1.
+
+    Any spare may know a newer voter list. A command asks them all, but every agent repeats its requests for
+    as long as the outage lasts. A node passes on the list that it has learned, so a new sample in each
+    session reaches the whole cluster in a few rounds.
+    """
+    first = int(start * len(spares))
+    return set([*spares[first:], *spares[:first]][:_SAMPLE])
 
 
 def sample_voter_list(voters: Broadcaster, send: SendToAgents, deadline: Deadline) -> VoterList | NoList:

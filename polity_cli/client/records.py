@@ -11,7 +11,14 @@ from polity_cli.client import queries
 from polity_cli.client.agent_records import SendToAgents
 from polity_cli.client.broadcast import Broadcaster
 from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_node
-from polity_cli.client.large_groups import NoList, awaits_cluster, sample_voter_list, skipped_newcomers
+from polity_cli.client.large_groups import (
+    NoList,
+    awaits_cluster,
+    presumed_spares,
+    sample_of,
+    sample_voter_list,
+    skipped_newcomers,
+)
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.local import entered_record
 from polity_cli.client.setup_hints import missing_voters_hint
@@ -22,7 +29,7 @@ from polity_cli.errors import LedgerError, NoQuorum, NotFounded
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import Node
-from polity_cli.transport.spares import spares_in
+from polity_cli.transport.spares import has_live_quorum, spares_in
 from polity_cli.voter.handler import handle
 from polity_cli.wire import voter_list_codec
 
@@ -52,7 +59,8 @@ class VoterListRecords:
         any state       -> _SettledRecord   `reread` or `adopt` switches to a list that is at least as new
 
     Only `adopt` writes to the ledger. With a `pinned` list it never does, and the session stays with that
-    cluster even if the local voter has joined another. `known` is a list from an earlier session.
+    cluster even if the local voter has joined another. `known` is a list from an earlier session. For
+    `samples_spares`, see `spares`.
     """
 
     def __init__(
@@ -64,7 +72,9 @@ class VoterListRecords:
         node: str,
         send_to_agents: SendToAgents,
         known: VoterList | None = None,
+        samples_spares: bool = False,
     ) -> None:
+        self._sample_start = voters.rng.jitter() if samples_spares else None
         self._voters = voters
         self._ledger = ledger
         self._node = node
@@ -95,6 +105,35 @@ class VoterListRecords:
     def _read_ledger(self) -> VoterList | None:
         return self._ledger.read(entered_record, None)
 
+    def spares(self, members: Collection[Node]) -> set[str]:
+        """Return the nodes that need no messages although they have the voter tag.
+
+        Without a live quorum there are none, unless this session `samples_spares`.
+        """
+        if self.current is None:
+            return set()
+        if self._sample_start is None or has_live_quorum(members, self.current):
+            return spares_in(members, self.current)
+        others = [node for node in presumed_spares(members, self.current) if node != self._node]
+        return set(others) - sample_of(others, self._sample_start)
+
+    def is_sampling(self, members: Collection[Node]) -> bool:
+        """Return whether there is no live quorum, and this session still leaves out some spares."""
+        if self.current is None or self._sample_start is None or has_live_quorum(members, self.current):
+            return False
+        return bool(self.spares(members))
+
+    def query_filter(self, members: Collection[Node]) -> set[str]:
+        """Return the nodes that should answer a Serf query, or none if all should.
+
+        Without a quorum every spare answers a query. The filter applies only once the sample has shown that
+        it answers, because a closed port may leave the query as the only way to find newer voters.
+        """
+        if not self.is_sampling(members):
+            return set()
+        has_sample_answered = self._voters.cluster_id_by_node.keys() - self.known_voters() - {self._node}
+        return self.choose_nodes(members) if has_sample_answered else set()
+
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         """Return the recipients of the current operation's messages, or none if the agent may choose.
 
@@ -115,7 +154,7 @@ class VoterListRecords:
             return set(self._voters.recipients)
         tagged = {node.name for node in members if node.is_live_voter}
         listed = {entry.node for entry in self.current.voters}
-        skipped = spares_in(members, self.current) | skipped_newcomers(self._node, members, self.current)
+        skipped = self.spares(members) | skipped_newcomers(self._node, members, self.current)
         return (tagged - skipped) | listed | self._voters.recipients
 
     def known_voters(self) -> set[str]:

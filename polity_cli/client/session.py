@@ -52,7 +52,6 @@ from polity_cli.transport.endpoint import peers_of
 from polity_cli.transport.lending import RunFiles
 from polity_cli.transport.port import Addressing, Node
 from polity_cli.transport.questions import Body
-from polity_cli.transport.spares import spares_in
 from polity_cli.voter.ledger import Ledger
 
 TENURES = 20
@@ -69,6 +68,9 @@ class _SessionAddressing(Addressing):
 
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         return self._records.choose_nodes(members)
+
+    def query_filter(self, members: Collection[Node]) -> set[str]:
+        return self._records.query_filter(members)
 
     def known_voters(self) -> set[str]:
         return self._records.known_voters()
@@ -169,9 +171,9 @@ class Session:
     def members(self) -> tuple[Node, ...]:
         """Return the nodes that Serf knows now. Spares are shown without the voter tag, like non-voters."""
         members = self._network.members()
-        if not any(node.auto for node in members):
+        if not any(node.auto for node in members) or self.records.stored() is None:
             return members
-        spares = spares_in(members, self.records.stored())
+        spares = self.records.spares(members)
         return tuple(node._replace(votes=False) if node.name in spares else node for node in members)
 
     def check_not_leaving(self, node: str) -> None:

@@ -229,15 +229,22 @@ def _check_status(node: str, seen: Mapping[str, bytes]) -> Iterator[Finding]:
 def _ask_directly(link: AgentLink, message: bytes, voters: Collection[str]) -> dict[str, bytes]:
     """Return the direct answers by node.
 
-    Waits until each of `voters` has answered or the agent gives up on it.
+    Waits until each of `voters` has answered or the agent gives up on it. The agent connects to a large
+    cluster's nodes one after another, so the wait lasts for as long as answers keep arriving.
     """
     answers: dict[str, bytes] = {}
     awaited = set(voters)
-    for number, node, payload in ask_and_listen(link, message, voters, Deadline(ANSWER_S).left_s):
+    silence = Deadline(ANSWER_S)
+
+    def left_s() -> float:
+        return silence.left_s()
+
+    for number, node, payload in ask_and_listen(link, message, voters, left_s):
         if number == NOTICE:
             continue
         if payload:
             answers[node] = payload
+            silence = Deadline(ANSWER_S)
         awaited.discard(node)
         if not awaited:
             break

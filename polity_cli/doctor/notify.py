@@ -46,7 +46,7 @@ def _check_senders(settings: Settings, session: Session) -> tuple[str, str, str]
     if report and report.notify_error:
         text = f"`polity agent` on {node} cannot send notifications: {report.notify_error}"
         return WARN, text, f"once `polity notify test` succeeds, {how_to_reload(settings, session)}"
-    if node in voters and node not in senders:
+    if node in voters and node not in senders and not (senders and peers.has_notifications(session, node)):
         if report is None:
             text = f"{node} sends no notifications, because `polity agent` does not answer there"
             has_vote_option = any(member.name == node and member.auto for member in session.members())

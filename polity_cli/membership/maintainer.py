@@ -12,7 +12,7 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import SERF_LIMIT_S
-from polity_cli.client.large_groups import all_await_cluster
+from polity_cli.client.large_groups import all_await_cluster, presumed_spares
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings
@@ -241,6 +241,8 @@ class MembershipMaintainer:
             # Before the bootstrap, every check would query every node.
             if not votes or (not is_regular and known_record(session) is None):
                 return True
+            if _is_spare_without_quorum(session):
+                return True  # no change can succeed, and every spare would ask the surviving voters
             if known_record(session) is None and all_await_cluster(session.members()):
                 return True  # `Bootstrapper` asks them, from one node at a time
             if self._has_replaceable:
@@ -303,3 +305,12 @@ class MembershipMaintainer:
         ]
         self._schedule.expect_replacement(min((seconds for seconds in left_s if seconds > 0), default=inf))
         return not is_due(voter_list, facts, self._settings.reconcile)
+
+
+def _is_spare_without_quorum(session: Session) -> bool:
+    """Return whether this node is a spare of a large cluster that has no live quorum."""
+    members = session.members()
+    voter_list = known_record(session)
+    if voter_list is None or has_live_quorum(members, voter_list):
+        return False
+    return session.node in presumed_spares(members, voter_list)

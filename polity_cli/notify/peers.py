@@ -1,21 +1,89 @@
-"""Implements the read-only request with which voters fetch each other's notification state and journal."""
+"""Implements the read-only request with which voters fetch each other's notification state and journal.
 
-from collections.abc import Collection
+Without a quorum, spares notify too, because no voter may be left. In a large cluster, only the first few by
+name join the voters in that. The others are *reserves*, so that no node has to poll all nodes.
+"""
 
+from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from polity_cli.client.large_groups import presumed_spares
 from polity_cli.client.session import Session
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.notify.journal import Incident, Journal, incidents_in
 from polity_cli.notify.notifier import PeerState
-from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
+from polity_cli.system.clock import Deadline, shuffled
+from polity_cli.transport.port import ANSWER_S, Node
 from polity_cli.transport.questions import Body
 
 TOPIC = "notify"
 _STATE_KEY = "card"
 """The key of the `PeerState` in an answer, which other versions read too."""
+EVEN_IF_IDLE = "even_if_idle"
+"""Marks a request that non-voters and reserves answer too."""
+_ACTIVE_SPARES = 3
+"""How many spares notify without a quorum. With three, one can be down while another helps the leader."""
+_ASKED_AT_ONCE = 8
+"""How many nodes a reserve asks in each round of its search."""
+
+
+class NotifyOrder(NamedTuple):
+    """The live nodes with the voter tag. The `active` ones poll each other, and precede the `reserves`."""
+
+    active: Sequence[str]
+    reserves: Sequence[str] = ()
+
+    @classmethod
+    def of(cls, members: Collection[Node], voter_list: VoterList | None) -> "NotifyOrder":
+        reserves = [] if voter_list is None else presumed_spares(members, voter_list)[_ACTIVE_SPARES:]
+        tagged = {node.name for node in members if node.is_live_voter}
+        return cls(sorted(tagged.difference(reserves)), reserves)
+
+    def ahead_of(self, reserve: str) -> list[str]:
+        return [*self.active, *self.reserves[: self.reserves.index(reserve)]]
+
+
+class Reserve:
+    """Finds a node ahead of this one that has notifications, and copies its journal.
+
+    If there is none, this node has to notify. The copy lets it send the all-clear if a rescue makes it a
+    voter.
+    """
+
+    def __init__(self) -> None:
+        self.source: str | None = None
+        """The node that answered the latest request."""
+        self._silent: set[str] = set()
+
+    def is_first(self, ahead: Collection[str]) -> bool:
+        """Return whether none of the nodes `ahead` has answered, although all of them were asked."""
+        return self._silent.issuperset(ahead)
+
+    def ask(self, session: Session, ahead: Sequence[str], digest: str) -> list[Incident]:
+        """Ask the source, or else the next few nodes. Returns the incidents of a journal that differs."""
+        if self.source is not None and self.source in ahead:
+            asked = [self.source]
+        else:
+            asked = shuffled([node for node in ahead if node not in self._silent])[:_ASKED_AT_ONCE]
+        request = {"digest": digest, EVEN_IF_IDLE: True}
+        answers = dict(session.ask_agents(asked, TOPIC, request, Deadline(ANSWER_S)))
+        # The earliest node keeps the chain of copies short.
+        self.source = next((node for node in ahead if _STATE_KEY in answers.get(node, {})), None)
+        if self.source is None:
+            self._silent.update(asked)
+            return []
+        self._silent.clear()
+        return list(incidents_in(answers[self.source].get("incidents")))
 
 
 def living_voters(session: Session) -> list[str]:
     return [node.name for node in session.members() if node.is_live_voter]
+
+
+def has_notifications(session: Session, node: str) -> bool:
+    """Return whether a node's agent has read a [notify] table, even if other nodes send the messages."""
+    answers = session.ask_agents([node], TOPIC, {EVEN_IF_IDLE: True}, Deadline(ANSWER_S))
+    return any(_STATE_KEY in body for _, body in answers)
 
 
 def answer(state: PeerState, journal: Journal, request: Body) -> Body:

@@ -13,8 +13,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.client.client import Client
+from polity_cli.client.local import stored_voter_list
+from polity_cli.client.session import Session
 from polity_cli.config.paths import file_of
 from polity_cli.config.settings import Settings
+from polity_cli.consensus.voter_list import VoterList
 from polity_cli.errors import PolityError
 from polity_cli.notify import peers
 from polity_cli.notify.channel import Channel, read_url
@@ -30,6 +33,8 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread, start_thread
 from polity_cli.transport.port import ANSWER_S
 from polity_cli.transport.questions import Body, Topic, decode, encode
+from polity_cli.transport.slow_agent import is_large_cluster
+from polity_cli.voter.ledger import ledger_path
 from polity_cli.watch.sinks import DeliveryFailed, DeliveryStopped
 
 _STUCK_S = 20.0
@@ -42,7 +47,9 @@ _GRACE_S = 15.0
 _HEARTBEAT_S = 60.0
 """The shortest heartbeat period that common monitoring services support."""
 _NON_VOTER_S = 20.0
-"""The polling interval on a non-voter. The agent checks only this often whether it has become a voter."""
+"""The polling interval on a non-voter or a reserve. It checks only this often whether it has to notify."""
+_LEDGER_S = 0.5
+"""How long a round waits for the voter list. If the disk is slower, it uses the previous one."""
 
 
 class _Delivery(NamedTuple):
@@ -66,6 +73,11 @@ class NotifyService:
         self._votes = votes
         self._stop = stop
         self._path = file_of(settings.state_dir, settings.namespace, node, "notify")
+        self._ledger_path = ledger_path(settings.state_dir, settings.namespace, node)
+        self._voter_list: VoterList | None = None
+        self._reading_list: Future[None] | None = None
+        self._reserve = peers.Reserve()
+        self._is_in_reserve = False
         self._client = Client(settings, uses_ledger=False)
         self._status_reader = StatusReader(settings, node, stop)
         self._channel = Channel(self._settings, node, stop)
@@ -73,8 +85,8 @@ class NotifyService:
         self._down_nodes: Sequence[str] = ()
         """The nodes that are down in the latest status. Empty while this voter does not read the status."""
         self._is_restored = False
-        self._is_non_voter = False
-        """Whether the service is idle because the node is not a voter."""
+        self._is_idle = False
+        """Whether the service is idle because the node is a non-voter or a reserve."""
         self._last_round_s = monotonic()
         self._next_heartbeat_s = -inf
         self._delivery: _Delivery | None = None
@@ -94,7 +106,7 @@ class NotifyService:
 
     def error(self) -> str:
         """Return why this node cannot notify, or "". Never blocks, because the node's report uses it."""
-        if self._is_non_voter:
+        if self._is_idle:
             return ""
         if self._is_stuck():
             return "the notification thread of `polity agent` is stuck or keeps failing"
@@ -107,7 +119,8 @@ class NotifyService:
         return delivery is not None and monotonic() > delivery.began_s + self._settings.timeout_s + _GRACE_S
 
     def _answer(self, request: Body) -> Body:
-        if self._is_non_voter or not self._is_restored or self._is_stuck():
+        may_answer = request.get(peers.EVEN_IF_IDLE) if self._is_idle else not self._is_stuck()
+        if not may_answer or not self._is_restored:
             return {}
         # The state is read first: once it shows that a delivery is over, the journal has the result.
         return peers.answer(self._notifier.state, self._notifier.journal, request)
@@ -122,10 +135,13 @@ class NotifyService:
             due_s = monotonic() + ROUND_S
             if self._votes() or self._delivery is not None:
                 self._try_round()
-                self._is_non_voter = False
+                self._is_idle = self._is_in_reserve
+                if self._is_in_reserve and self._reserve.source is not None:
+                    due_s += _NON_VOTER_S
             else:
-                self._is_non_voter = True
+                self._is_idle = True
                 self._notifier.state = PeerState()
+                self._reserve = peers.Reserve()
                 due_s += _NON_VOTER_S
         self._finish()
 
@@ -152,6 +168,8 @@ class NotifyService:
     def _round(self) -> None:
         self._collect_delivery()
         self._ask_voters()
+        if self._is_in_reserve:
+            return
         snapshot = self._status_reader.poll(is_wanted=self._notifier.reads_status)
         if self._stop.is_set():
             return
@@ -168,9 +186,15 @@ class NotifyService:
     def _ask_voters(self) -> None:
         notifier = self._notifier
         was_leader = notifier.state.leads
+        self._is_in_reserve = False
         try:
             with self._client.session(self._stop, ANSWER_S) as session:
-                others = set(peers.living_voters(session)) - {self._node}
+                order = self._order(session)
+                if self._node in order.reserves and not notifier.state.is_sending:
+                    self._take_reserve_step(session, order.ahead_of(self._node))
+                if self._is_in_reserve:
+                    return
+                others = set(order.active) - {self._node}
                 asked = notifier.whom_to_ask(others)
                 states, incidents = peers.ask(session, asked, notifier.journal.digest)
             notifier.hear(states, incidents, asked_all=len(asked) == len(others))
@@ -178,6 +202,25 @@ class NotifyService:
             notifier.hear({}, (), asked_all=True)
         if notifier.state.leads != was_leader:
             logger.info("notify: %s node sends the notifications", "another" if was_leader else "this")
+
+    def _take_reserve_step(self, session: Session, ahead: Sequence[str]) -> None:
+        """Stay in reserve and copy a journal, unless none of the nodes `ahead` has notifications."""
+        if self._reserve.is_first(ahead):
+            return
+        journal = self._notifier.journal
+        self._notifier.restore(journal.merged(self._reserve.ask(session, ahead, journal.digest)))
+        self._notifier.state = PeerState()
+        self._is_in_reserve = True
+
+    def _order(self, session: Session) -> peers.NotifyOrder:
+        members = session.members()
+        if is_large_cluster(members) and (self._reading_list is None or self._reading_list.done()):
+            self._reading_list = run_in_thread("notify voter list", self._read_voter_list)
+            wait([self._reading_list], _LEDGER_S)
+        return peers.NotifyOrder.of(members, self._voter_list)
+
+    def _read_voter_list(self) -> None:
+        self._voter_list = stored_voter_list(self._ledger_path, self._node)
 
     def _process_snapshot(self, snapshot: StatusSnapshot) -> None:
         """Pass a snapshot to the notifier, and log each incident that begins or ends."""

@@ -25,6 +25,7 @@ from polity_cli.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.system.clock import Deadline, monotonic, thread_time, time, utc
 from polity_cli.system.waits import waiting_for
 from polity_cli.transport.port import Node
+from polity_cli.transport.slow_agent import is_large_cluster
 from polity_cli.wire.report import NodeReport
 
 _MIN_CACHE_S = 2.0
@@ -182,7 +183,7 @@ class Status:
         try:
             tenures = session.holders(deadline=Deadline(self._list_timeout_s(voters)))
         except NoQuorum:
-            self._survey.ask_nodes(session)
+            self._survey.ask_nodes(session, self._reporters_without_quorum(session))
             if self._confirmed_at is None:
                 self._update_roles(session, own_voter.tenures(session), has_quorum=False)
             raise
@@ -191,6 +192,15 @@ class Status:
         if voters and any(row.node == session.node and not row.answers for row in voters.voters):
             session.ignore_ledger()
         self._update_roles(session, tenures, has_quorum=True)
+
+    def _reporters_without_quorum(self, session: Session) -> list[str] | None:
+        """Return the nodes to ask for reports, or None for all.
+
+        A constant reader reports only that the quorum is lost, which is not worth asking a large cluster.
+        """
+        if not self._is_constant or not is_large_cluster(members := session.members()):
+            return None
+        return [node.name for node in members if node.is_live_voter or node.name == session.node]
 
     def _reset_if_cluster_changed(self, cluster_id: bytes) -> None:
         """Forget all roles if the cluster ID has changed, because the new cluster's terms are unrelated."""

@@ -2,7 +2,7 @@
 
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from polity_cli.client.explain import gone_word
@@ -86,9 +86,12 @@ class StatusSurvey:
         self._asked_at = time()
         self._asked_s = monotonic()
 
-    def ask_nodes(self, session: Session) -> None:
-        """Read the reports. Do that after the registers, so that no report is older than its node's term."""
-        self.reports = read_reports(session, fresh_s=self._max_age_s)
+    def ask_nodes(self, session: Session, nodes: Collection[str] | None = None) -> None:
+        """Read the reports of `nodes`, by default of all.
+
+        Do that after the registers, so that no report is older than its node's term.
+        """
+        self.reports = read_reports(session, nodes, fresh_s=self._max_age_s)
         voters = {voter.node for voter in session.voter_list().voters}
         self._asked_at = cluster_time(self.reports, voters)
         self._asked_s = monotonic()

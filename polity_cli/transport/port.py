@@ -70,6 +70,10 @@ class Addressing:
         """Select the recipients of a message among Serf's members. With none, the agent chooses them."""
         return set()
 
+    def query_filter(self, members: Collection[Node]) -> set[str]:
+        """Select the nodes that should answer a Serf query. With none, all of them do."""
+        return set()
+
     def known_voters(self) -> set[str]:
         """Return the nodes that the operation needs even if they lack the voter tag."""
         return set()

@@ -108,6 +108,8 @@ class SerfNetwork:
         if not self.needs_events():
             serial_entries = [HAS_AGENT, *serial_entries]
         self._deferred_own_vote = None
+        if not only and not isinstance(message, AskEnd):
+            only = self.addressing.query_filter(self._nodes)
         if nodes := node_filter(only, len(codec.encode(message))):
             data = codec.encode_with_serials(
                 message, serial_entries, codec.QUERY_BYTES - _filter_bytes(nodes)

@@ -89,7 +89,7 @@ _BENCHMARKS = {
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
     "simulated": "the README's cron line on 10, 100 and 1,000 simulated nodes",
     "spares": "real voters with the connections of 1,000 emulated spares",
-    "fan-out": "a real voter's member list, announcements and status with 1,000 emulated spares",
+    "fan-out": "announcements, status, doctor and a lost quorum with 1,000 emulated spares",
     "swaps": "unwanted stops while voters are replaced",
     "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",

@@ -8,14 +8,17 @@ from contextlib import closing, suppress
 
 import msgpack
 
+from polity_cli.consensus.messages import Fetch
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.exchange.announcements import DELIVERED
+from polity_cli.transport.exchange.directory import ASK_STATUS
 from polity_cli.transport.exchange.limits import PortLimit
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.exchange.peer_port import PeerPort
 from polity_cli.transport.questions import QUESTION, encode
-from polity_cli.wire.codec import is_announcement
+from polity_cli.voter.handler import answer as answer_of
+from polity_cli.wire.codec import is_announcement, is_kind
 
 
 class SpareLink(Link):
@@ -49,10 +52,12 @@ async def ask(link, message):
 class ListedSpares:
     """Shows `count` spares in the member list of a proxy for `node`'s Serf, and answers for them.
 
-    They have the tags and the `report` of that node. `received` counts their messages by kind.
+    They have the tags and the `report` of that node, and answer other requests from a spare's `ledger`.
+    `received` counts their messages by kind.
     """
 
-    def __init__(self, node, count, report, tasks):
+    def __init__(self, node, count, report, ledger, tasks):
+        self._ledger = ledger
         self.received = Counter()
         self._node = node
         self._count = count
@@ -77,9 +82,12 @@ class ListedSpares:
         elif is_announcement(message):
             self.received["announcements"] += 1
             reply(DELIVERED)
+        elif message.startswith(ASK_STATUS):
+            self.received["questions"] += 1
+            reply(b"alive")
         else:
-            self.received["others"] += 1
-            reply(b"")
+            self.received["fetches" if is_kind(message, Fetch) else "others"] += 1
+            reply(answer_of(self._ledger, message) or b"")
 
     async def _serve(self, from_client, to_client):
         from_serf, to_serf = await asyncio.open_connection(*self._node.rpc_addr.split(":"))

@@ -3,9 +3,10 @@
 import asyncio
 import json
 import os
+import sqlite3
 import time
 from collections import Counter
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
@@ -18,6 +19,7 @@ from polity_cli.transport.exchange.limits import claim_descriptors
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.tls import client_context, shrink_read_buffers
 from polity_cli.transport.questions import decode, question
+from polity_cli.voter.ledger import Ledger, ledger_path
 from polity_cli.wire import codec
 from polity_cli.wire.report import REPORT
 from tests.bench.emulated_spares import ListedSpares, SpareLink, ask
@@ -26,9 +28,12 @@ from tests.cluster.autoscaling import AGENT, CRON_LINE, OPTIONS, record_of, wait
 from tests.cluster.commands import NO, OK
 from tests.cluster.cron_run import serf_queries
 from tests.cluster.group_start import wait_until_trimmed
+from tests.simulation import lost_quorum
 from tests.simulation.cron_fleet import SITUATIONS, message_budget, simulate
 
 SPARES = 1000
+_OUTAGE_S = 60
+"""Long enough for three regular checks of the voter list."""
 _CRON_AGENT = "prlimit", "--nofile=1024:8192", *AGENT
 """The agent, with cron's soft limit on open files, and the hard limit of the units."""
 _ASK_REPORT = question(REPORT, {"roles": [], "fresh_s": None})
@@ -44,16 +49,21 @@ def measure_simulated_cron(report):
             detail = f"won after {result.won_s:.1f} s; {result.queries} Serf queries"
             report.at_most(f"{what}: last exit", result.last_exit_s, TAKE_OVER_TIMEOUT_S, "s", detail)
             report.at_most(f"{what}: messages per voter", result.messages, message_budget(size), "")
+    for scenario in lost_quorum.SCENARIOS:
+        for size in (10, 100, 1000):
+            spread = lost_quorum.simulate(scenario, size)
+            what = f"{size} simulated nodes, {scenario.__name__.replace('_', ' ')}: last node knows after"
+            report.at_most(what, spread.last_s, lost_quorum.LIMIT_S, "s", f"median {spread.median_s:.0f} s")
 
 
 def measure_spares(report):
     """The spares read a held role from real voters twice, and then each opens its link for questions."""
     claim_descriptors(0, 0)  # raises this process's limit on open files
     shrink_read_buffers()
-    with _voters() as nodes:
+    with _cluster() as cluster:
         failures = {}
         # The voters take turns, so that each has a core to itself, as it would on its own machine.
-        for node in nodes:
+        for node in cluster.nodes:
             _run(partial(_load_voter, report, node, failures))
         for step, by_spare in failures.items():
             fallbacks = sum(2 * count > VOTERS for count in by_spare.values())
@@ -86,19 +96,80 @@ async def _load_voter(report, node, failures, tasks):
 
 
 def measure_fan_out(report):
-    """One real voter sees the spares in its member list, and sends to all of them."""
-    with _voters() as nodes:
-        _run(partial(_fan_out, report, nodes[0]))
+    """A real voter, and later a real spare too, see the emulated spares in their member lists."""
+    claim_descriptors(0, 0)
+    with _cluster() as cluster:
+        spare = cluster.add_node()
+        cluster.wait_for(lambda: record_of(spare), 60, "the spare to learn the voter list")
+        copy = cluster.folder / "emulated.ledger"
+        with closing(sqlite3.connect(ledger_path(str(spare.state_dir), "polity", spare.name))) as original:
+            original.execute("VACUUM INTO ?", [str(copy)])
+        with closing(Ledger.open(str(copy), spare.name)) as ledger:
+            _run(partial(_fan_out, report, cluster, ledger))
 
 
-async def _fan_out(report, node, tasks):
-    model = decode(await ask(Link(_peer_of(node), client_context(), tasks), _ASK_REPORT))
-    spares = ListedSpares(node, SPARES, model, tasks)
-    proxy = await spares.start()
-    node.kill_voter()
-    node.settings = replace(node.settings, env={**node.settings.env, "SERF_RPC_ADDR": proxy})
-    node.start_voter()
+async def _fan_out(report, cluster, ledger, tasks):
+    voter, *others, spare = cluster.nodes
+    spares = await _show_spares(voter, ledger, tasks)
+    await _measure_quorum(report, voter, spares, tasks)
+
+    mail = cluster.folder / "mail"
+    config = cluster.folder / "notify.toml"
+    config.write_text(f'[notify]\nexec = "cat >>{mail}"\n')
+    seen = {"voter": (voter, spares), "spare": (spare, await _show_spares(spare, ledger, tasks))}
+    for node in (voter, spare):
+        _restart_agent(node, POLITY_CONFIG=str(config))
     await asyncio.sleep(10)
+    await _measure_lost_quorum(report, seen, others)
+    messages = mail.read_text().count("cannot reach a quorum") if mail.exists() else 0
+    report.at_most("no quorum: missing notifications", int(not messages), 0, "")
+
+
+async def _show_spares(node, ledger, tasks):
+    model = decode(await ask(Link(_peer_of(node), client_context(), tasks), _ASK_REPORT))
+    spares = ListedSpares(node, SPARES, model, ledger, tasks)
+    _restart_agent(node, SERF_RPC_ADDR=await spares.start())
+    await asyncio.sleep(10)
+    return spares
+
+
+def _restart_agent(node, **variables):
+    node.kill_voter()
+    node.settings = replace(node.settings, env={**node.settings.env, **variables})
+    node.start_voter()
+
+
+async def _measure_lost_quorum(report, seen, victims):
+    """Kill most voters, and measure the idle survivors. `seen` has each with its spares, by its part."""
+    for node in victims:
+        node.kill()
+    survivor, _ = seen["voter"]
+    while any(survivor.members()[node.name] == "alive" for node in victims):
+        await asyncio.sleep(1)
+    await asyncio.sleep(20)  # a spare notices the loss at its next check
+    usages = {part: _Usage(node) for part, (node, _) in seen.items()}
+    queries = serf_queries(survivor)
+    for _, spares in seen.values():
+        spares.received.clear()
+    peaks = Counter()
+    for _ in range(_OUTAGE_S):
+        await asyncio.sleep(1)
+        for part, (node, _) in seen.items():
+            peaks[part, "MB"] = max(peaks[part, "MB"], resident_mb(node.voter_pid))
+            peaks[part, "files"] = max(peaks[part, "files"], len(os.listdir(f"/proc/{node.voter_pid}/fd")))
+    for part, (_, spares) in seen.items():
+        usage, what = usages[part], f"no quorum, an idle {part}"
+        report.at_most(f"{what}: share of a core", 100 * usage.cpu_s / usage.elapsed_s, 3, "%")
+        report.at_most(f"{what}: memory", peaks[part, "MB"], 60, "MB")
+        report.at_most(f"{what}: open files", peaks[part, "files"], 200, "")
+        rate = spares.received.total() / usage.elapsed_s
+        report.at_most(f"{what}: requests to spares per second", rate, 20, "", str(dict(spares.received)))
+    report.at_most(
+        "no quorum: Serf queries per second", (serf_queries(survivor) - queries) / _OUTAGE_S, 2, ""
+    )
+
+
+async def _measure_quorum(report, node, spares, tasks):
     link, queries = Link(_peer_of(node), client_context(), tasks), serf_queries(node)
 
     usage = _Usage(node)
@@ -114,18 +185,29 @@ async def _fan_out(report, node, tasks):
     report.at_most("an announcement: spares that miss it", missed, 0, "", str(usage))
 
     for step in ("first status", "next status"):
-        await asyncio.sleep(5)
-        usage, longest_s = _Usage(node), 0.0
-        status = tasks.create_task(asyncio.to_thread(node.polity, "status", "--json"))
-        while not status.done():
-            asked_s = time.monotonic()
-            await ask(link, _ASK_REPORT)
-            longest_s = max(longest_s, time.monotonic() - asked_s)
-            await asyncio.sleep(0.05)
-        reports = sum(row["has_report"] for row in json.loads(status.result().stdout)["nodes"])
-        report.at_most(f"{step}: missing reports", VOTERS + SPARES - reports, 0, "", str(usage))
-        report.at_most(f"{step}: the voter's slowest answer meanwhile", longest_s, 0.5, "s")
+        status, usage = await _time_answers(report, step, node, link, "status")
+        missing = sum(not row["has_report"] for row in status["nodes"])
+        report.at_most(f"{step}: missing reports", missing, 0, "", usage)
     report.at_most("Serf queries", serf_queries(node) - queries, 0, "")
+
+    doctor, usage = await _time_answers(report, "doctor", node, link, "doctor")
+    (direct,) = (finding for finding in doctor["findings"] if finding["check"] == "direct")
+    reached = direct["text"].partition(" can be reached directly")[0].count("spare")
+    report.at_most("doctor: spares that it does not reach", SPARES - reached, 0, "", usage)
+
+
+async def _time_answers(report, step, node, link, command):
+    """Run a command while timing the answers of its agent. Returns its JSON, and what the agent has used."""
+    await asyncio.sleep(10)  # lets the agent close its links to the spares
+    usage, longest_s = _Usage(node), 0.0
+    result = asyncio.create_task(asyncio.to_thread(node.polity, command, "--json"))
+    while not result.done():
+        asked_s = time.monotonic()
+        await ask(link, _ASK_REPORT)
+        longest_s = max(longest_s, time.monotonic() - asked_s)
+        await asyncio.sleep(0.05)
+    report.at_most(f"{step}: the voter's slowest answer meanwhile", longest_s, 0.5, "s")
+    return json.loads(result.result().stdout), str(usage)
 
 
 class _Usage:
@@ -151,13 +233,13 @@ class _Usage:
 
 
 @contextmanager
-def _voters():
+def _cluster():
     options = OPTIONS | {"agent_command": (*_CRON_AGENT, "--expect", str(VOTERS)), "log_level": "warn"}
     with DevCluster(VOTERS, **options) as cluster:
         wait_until_trimmed(cluster.nodes)
         wait_for_agents(cluster, "[0-9a-f]{8}")
         assert cluster.nodes[0].polity(*CRON_LINE).returncode == OK
-        yield cluster.nodes
+        yield cluster
 
 
 def _peer_of(node):

@@ -64,6 +64,7 @@ def all_bugs() -> dict[str, Bug]:
         "outside_work",
         "running_work",
         "rescues",
+        "lost_quorum",
         "mirrors",
         "managed_services",
         "resources",

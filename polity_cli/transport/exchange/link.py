@@ -48,7 +48,7 @@ class Link:
         self.peer = peer
         self.token_changed_s = -inf
         self._on_lost = on_lost
-        self._pacing = pacing
+        self.pacing = pacing
         self._context = context
         self._tasks = tasks
         self._task: asyncio.Task[None] | None = None
@@ -160,8 +160,8 @@ class Link:
         return True
 
     async def _run(self) -> None:
-        if self._pacing is not None:
-            async with self._pacing:
+        if self.pacing is not None:
+            async with self.pacing:
                 await asyncio.sleep(0)
         with contain_errors(*PEER_ERRORS):
             try:

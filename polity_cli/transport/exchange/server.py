@@ -142,7 +142,7 @@ class Exchange:
         self._unlinked: frozenset[str] = frozenset()
         self._non_voters: frozenset[str] = frozenset()
         self._non_voter_pacing = asyncio.Lock()
-        """A status request goes to all non-voters at once. Links to voters never wait behind those."""
+        """`status` and `doctor` ask all non-voters at once. Links to voters never wait behind those."""
         self._subscribers = Subscribers()
         self._requests = RequestRouter(node, self, ReplyTimer(), Notices)
         self._repolled_at_s: dict[str, float] = {}
@@ -325,6 +325,7 @@ class Exchange:
         }
         for node, link in self._links.items():
             link.may_connect = node not in view.retired
+            link.pacing = self._non_voter_pacing if node in view.non_voters else None
         self._greeter.update(view.addresses, is_voter=self._node not in view.non_voters)
 
     def _update_heartbeat_links(self) -> None:
@@ -414,8 +415,8 @@ class Exchange:
 
     def heartbeat_link(self, node: str) -> Link | None:
         if node in self._links and node not in self._heartbeat_links:
-            pacing = self._non_voter_pacing if node in self._non_voters else None
-            self._heartbeat_links[node] = self._new_link(self._links[node].peer, pacing=pacing)
+            main = self._links[node]
+            self._heartbeat_links[node] = self._new_link(main.peer, pacing=main.pacing)
         return self._heartbeat_links.get(node)
 
     def poll_for_new_tag(self, node: str) -> bool:
