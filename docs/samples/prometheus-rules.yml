@@ -8,6 +8,11 @@
 #         - targets: ["db1:7380", "db2:7380", "db3:7380"]
 #           labels: {cluster: shop}
 #
+# Each scrape of /metrics asks every node. Above 50 nodes, list only three there, and add the others to the same job:
+#
+#         - targets: ["web4:7380", "web5:7380"]
+#           labels: {cluster: shop, __metrics_path__: /node-metrics}
+#
 # Give each cluster its own label, or a job whose name starts with "polity". The alerts keep all labels of the targets
 # except `instance`. If other labels differ between the nodes of one cluster, add them to each `without` below.
 groups:
@@ -30,7 +35,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No node of the cluster reports polity's metrics: all agents are down, or Prometheus does not scrape them"
+          summary: "No node reports the cluster's metrics: the agents that serve /metrics are down, or Prometheus does not scrape them"
           runbook: "docs/operations/http.md#metrics"
       - alert: PolityNoQuorum
         expr: polity_has_quorum == 0

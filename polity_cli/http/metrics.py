@@ -42,7 +42,11 @@ class Metrics:
 
     def text(self, status: dict[str, Any]) -> bytes:
         """Return the samples as text. `status` is the object that `GET /status` returns."""
-        metrics = [*_cluster_metrics(status), *self._node_metrics(status["node"])]
+        return self.node_text(status["node"], _cluster_metrics(status))
+
+    def node_text(self, node: str | None, more: Iterable[Metric] = ()) -> bytes:
+        """Return the samples that need no other node, and `more`, as text."""
+        metrics = [_info(node), *more, *self._node_metrics(node)]
         if self._durations is not None:
             metrics.append(_histogram(self._durations))
             metrics.extend(ProcessCollector(registry=CollectorRegistry()).collect())
@@ -105,11 +109,14 @@ def _histogram(durations: Durations) -> Metric:
     return histogram
 
 
+def _info(node: str | None) -> Metric:
+    info = _gauge("info", "The version, and the node that reports these metrics.", labels=("version", "node"))
+    info.add_metric([__version__, node or ""], 1)
+    return info
+
+
 def _cluster_metrics(status: dict[str, Any]) -> Iterator[Metric]:
     voter_list, has_roles = status["electorate"], status["outcome"] == "told"
-    info = _gauge("info", "The version, and the node that reports these metrics.", labels=("version", "node"))
-    info.add_metric([__version__, status["node"] or ""], 1)
-    yield info
     has_quorum = has_roles or bool(voter_list and voter_list["has_quorum"])  # listing many roles may time out
     if has_roles and any(row["kind"] == "no_writes" for row in status["work"]["problems"]):
         has_quorum = False

@@ -1,12 +1,17 @@
-"""Serves the status page (the files in `page/`), `/status` and `/metrics`."""
+"""Serves the status page (the files in `page/`), `/status`, `/metrics` and `/node-metrics`."""
 
+from contextlib import suppress
 from pathlib import Path
 
+from polity_cli.client.connect import connect_to_serf
+from polity_cli.client.local import node_name
 from polity_cli.config.settings import Settings
+from polity_cli.errors import PolityError
 from polity_cli.http.durations import Durations
 from polity_cli.http.server import HttpResponse, Route
 from polity_cli.status.status import Status
 from polity_cli.system.loop import Worker
+from polity_cli.transport.port import ANSWER_S
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {
@@ -32,7 +37,7 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
 
     status = Status(settings)
     metrics = Metrics(settings, durations)
-    worker = Worker("http-status")  # one for both routes, because `status` is not thread-safe
+    worker = Worker("http-status")  # one for all routes, because their objects are not thread-safe
 
     def status_json() -> HttpResponse:
         return HttpResponse(200, "application/json", status.read().body)
@@ -40,10 +45,17 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
     def metrics_text() -> HttpResponse:
         return HttpResponse(200, _METRICS_TYPE, metrics.text(status.read().data))
 
+    def node_metrics_text() -> HttpResponse:
+        node = None
+        with suppress(PolityError), connect_to_serf(settings, ANSWER_S) as serf:
+            node = node_name(serf)
+        return HttpResponse(200, _METRICS_TYPE, metrics.node_text(node))
+
     return {
         **file_routes(),
         "/status": lambda _: worker.share(status_json),
         "/metrics": lambda _: worker.share(metrics_text),
+        "/node-metrics": lambda _: worker.share(node_metrics_text),
     }
 
 

@@ -135,7 +135,6 @@ class NotifyService:
             due_s = monotonic() + ROUND_S
             if self._votes() or self._delivery is not None:
                 self._try_round()
-                self._is_idle = self._is_in_reserve
                 if self._is_in_reserve and self._reserve.source is not None:
                     due_s += _NON_VOTER_S
             else:
@@ -155,6 +154,7 @@ class NotifyService:
                 "notify: unexpected error while checking for problems",
                 extra=occurrence(self._unexpected_errors),
             )
+        self._is_idle = self._is_in_reserve
 
     def _finish(self) -> None:
         """Wait for the threads, and save the journal with the result of the last delivery."""

@@ -9,6 +9,10 @@ from contextlib import closing, suppress
 import msgpack
 
 from polity_cli.consensus.messages import Fetch
+from polity_cli.notify.journal import Journal
+from polity_cli.notify.notifier import PeerState
+from polity_cli.notify.peers import EVEN_IF_IDLE
+from polity_cli.notify.peers import answer as notify_answer
 from polity_cli.transport.endpoint import tag_name
 from polity_cli.transport.exchange.announcements import DELIVERED
 from polity_cli.transport.exchange.directory import ASK_STATUS
@@ -16,7 +20,7 @@ from polity_cli.transport.exchange.limits import PortLimit
 from polity_cli.transport.exchange.link import Link
 from polity_cli.transport.exchange.path import Path
 from polity_cli.transport.exchange.peer_port import PeerPort
-from polity_cli.transport.questions import QUESTION, encode
+from polity_cli.transport.questions import QUESTION, decode, encode
 from polity_cli.voter.handler import answer as answer_of
 from polity_cli.wire.codec import is_announcement, is_kind
 
@@ -53,10 +57,11 @@ class ListedSpares:
     """Shows `count` spares in the member list of a proxy for `node`'s Serf, and answers for them.
 
     They have the tags and the `report` of that node, and answer other requests from a spare's `ledger`.
-    `received` counts their messages by kind.
+    Their names begin with `prefix`. `received` counts their messages by kind.
     """
 
-    def __init__(self, node, count, report, ledger, tasks):
+    def __init__(self, node, count, report, ledger, tasks, prefix="spare"):
+        self._prefix = prefix
         self._ledger = ledger
         self.received = Counter()
         self._node = node
@@ -76,7 +81,10 @@ class ListedSpares:
         return f"{self._host}:{server.sockets[0].getsockname()[1]}"
 
     def _answer(self, message, reply):
-        if message.startswith(QUESTION):
+        if message.startswith(QUESTION) and EVEN_IF_IDLE in decode(message.removeprefix(QUESTION)):
+            self.received["questions"] += 1
+            reply(encode(notify_answer(PeerState(), Journal(), {})))
+        elif message.startswith(QUESTION):
             self.received["questions"] += 1
             reply(encode(self._report | {"clock_at": time.time()}))
         elif is_announcement(message):
@@ -110,7 +118,9 @@ class ListedSpares:
         if not self._records:
             model = next(member for member in members if member["Name"] != self._node.name)
             tags = model["Tags"] | {tag_name("polity"): str(self._port.endpoint._replace(host=self._host))}
-            self._records = [model | {"Name": f"spare{it}", "Tags": tags} for it in range(self._count)]
+            self._records = [
+                model | {"Name": f"{self._prefix}{it}", "Tags": tags} for it in range(self._count)
+            ]
         return self._records
 
 

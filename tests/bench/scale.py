@@ -96,11 +96,11 @@ async def _load_voter(report, node, failures, tasks):
 
 
 def measure_fan_out(report):
-    """A real voter, and later a real spare too, see the emulated spares in their member lists."""
+    """A real voter, and later two real spares too, see the emulated spares in their member lists."""
     claim_descriptors(0, 0)
     with _cluster() as cluster:
-        spare = cluster.add_node()
-        cluster.wait_for(lambda: record_of(spare), 60, "the spare to learn the voter list")
+        spare, _ = cluster.add_node(), cluster.add_node()
+        wait_for_agents(cluster, "[0-9a-f]{8}")
         copy = cluster.folder / "emulated.ledger"
         with closing(sqlite3.connect(ledger_path(str(spare.state_dir), "polity", spare.name))) as original:
             original.execute("VACUUM INTO ?", [str(copy)])
@@ -109,27 +109,35 @@ def measure_fan_out(report):
 
 
 async def _fan_out(report, cluster, ledger, tasks):
-    voter, *others, spare = cluster.nodes
+    voter, *victims, spare, notifier = cluster.nodes
     spares = await _show_spares(voter, ledger, tasks)
+    await asyncio.sleep(10)
     await _measure_quorum(report, voter, spares, tasks)
 
-    mail = cluster.folder / "mail"
-    config = cluster.folder / "notify.toml"
-    config.write_text(f'[notify]\nexec = "cat >>{mail}"\n')
-    seen = {"voter": (voter, spares), "spare": (spare, await _show_spares(spare, ledger, tasks))}
-    for node in (voter, spare):
+    # Only the first spares by name notify.
+    seen = {
+        "voter": (voter, spares),
+        "spare": (spare, await _show_spares(spare, ledger, tasks, prefix="early")),
+        "spare that notifies": (notifier, await _show_spares(notifier, ledger, tasks)),
+    }
+    for node in victims:
+        node.kill()
+    while any(voter.members()[node.name] == "alive" for node in victims):
+        await asyncio.sleep(1)
+    (mail := cluster.folder / "mail").touch()
+    (config := cluster.folder / "notify.toml").write_text(f'[notify]\nexec = "cat >>{mail}"\n')
+    for node, _ in seen.values():  # new agents have none of the connections and memory of the earlier steps
         _restart_agent(node, POLITY_CONFIG=str(config))
-    await asyncio.sleep(10)
-    await _measure_lost_quorum(report, seen, others)
-    messages = mail.read_text().count("cannot reach a quorum") if mail.exists() else 0
-    report.at_most("no quorum: missing notifications", int(not messages), 0, "")
+    await asyncio.sleep(30)
+    await _measure_lost_quorum(report, seen)
+    is_missing = "cannot reach a quorum" not in mail.read_text()
+    report.at_most("no quorum: missing notifications", int(is_missing), 0, "")
 
 
-async def _show_spares(node, ledger, tasks):
+async def _show_spares(node, ledger, tasks, **options):
     model = decode(await ask(Link(_peer_of(node), client_context(), tasks), _ASK_REPORT))
-    spares = ListedSpares(node, SPARES, model, ledger, tasks)
+    spares = ListedSpares(node, SPARES, model, ledger, tasks, **options)
     _restart_agent(node, SERF_RPC_ADDR=await spares.start())
-    await asyncio.sleep(10)
     return spares
 
 
@@ -139,14 +147,9 @@ def _restart_agent(node, **variables):
     node.start_voter()
 
 
-async def _measure_lost_quorum(report, seen, victims):
-    """Kill most voters, and measure the idle survivors. `seen` has each with its spares, by its part."""
-    for node in victims:
-        node.kill()
+async def _measure_lost_quorum(report, seen):
+    """Measure the idle survivors. `seen` has each node and its emulated spares, by the node's part."""
     survivor, _ = seen["voter"]
-    while any(survivor.members()[node.name] == "alive" for node in victims):
-        await asyncio.sleep(1)
-    await asyncio.sleep(20)  # a spare notices the loss at its next check
     usages = {part: _Usage(node) for part, (node, _) in seen.items()}
     queries = serf_queries(survivor)
     for _, spares in seen.values():
@@ -159,8 +162,9 @@ async def _measure_lost_quorum(report, seen, victims):
             peaks[part, "files"] = max(peaks[part, "files"], len(os.listdir(f"/proc/{node.voter_pid}/fd")))
     for part, (_, spares) in seen.items():
         usage, what = usages[part], f"no quorum, an idle {part}"
-        report.at_most(f"{what}: share of a core", 100 * usage.cpu_s / usage.elapsed_s, 3, "%")
-        report.at_most(f"{what}: memory", peaks[part, "MB"], 60, "MB")
+        percent, megabytes = (3, 60) if part == "spare" else (6, 80)  # the others also read the status
+        report.at_most(f"{what}: share of a core", 100 * usage.cpu_s / usage.elapsed_s, percent, "%")
+        report.at_most(f"{what}: memory", peaks[part, "MB"], megabytes, "MB")
         report.at_most(f"{what}: open files", peaks[part, "files"], 200, "")
         rate = spares.received.total() / usage.elapsed_s
         report.at_most(f"{what}: requests to spares per second", rate, 20, "", str(dict(spares.received)))

@@ -1,4 +1,7 @@
-"""The sample dashboard on a real Prometheus that scrapes real agents: each panel has data."""
+"""The sample dashboard on a real Prometheus that scrapes real agents: each panel has data.
+
+One agent is scraped as the sample rules advise for a large cluster.
+"""
 
 import json
 import shutil
@@ -36,7 +39,9 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
         session.leases.renew_place("web", Place("n3", 0, 2, 0), 600, deadline=Deadline(10))
     with socket.create_server(("127.0.0.1", 0)) as free:
         address = "{}:{}".format(*free.getsockname())
-    jobs = [{"job_name": "polity", "static_configs": [{"targets": [f"{host_of(n)}:{PORT}" for n in nodes]}]}]
+    *targets, other = (f"{host_of(n)}:{PORT}" for n in nodes)
+    groups = [{"targets": targets}, {"targets": [other], "labels": {"__metrics_path__": "/node-metrics"}}]
+    jobs = [{"job_name": "polity", "static_configs": groups}]
     (tmp_path / "config").write_text(
         json.dumps({"global": {"scrape_interval": "1s"}, "scrape_configs": jobs})
     )
@@ -53,7 +58,9 @@ def test_each_panel_of_the_dashboard_has_data(cluster, tmp_path):
         files = f"--config.file={tmp_path}/config", f"--storage.tsdb.path={tmp_path}/data"
         command = ["prometheus", *files, f"--web.listen-address={address}"]
         children.spawn(command, env=ENV, stdout=log, stderr=log)
-        wait_for(lambda: ask("sum(polity_has_quorum)") == [({}, "3")], 30, "Prometheus to know all agents")
+        wait_for(lambda: ask("sum(polity_has_quorum)") == [({}, "2")], 30, "the cluster's metrics")
+        wait_for(lambda: ask("sum(polity_ledger_healthy)") == [({}, "3")], 30, "the metrics of each node")
+        assert ask("count(polity_has_quorum)") == [({}, "2")]
         time.sleep(1)  # times of changes are whole seconds
         assert n1.polity("transfer", "web", "--to", "n2").returncode == OK
         for panel in json.loads(DASHBOARD.read_text())["panels"]:

@@ -243,6 +243,9 @@ def promtool_expects(folder, series, query, at, expected):
 
 UP = {'up{job="polity"}': "1x1600", 'polity_has_quorum{job="polity"}': "1x1600"}
 DOWN = {'polity_problem{level="error", kind="down", role="web"}': "1x20"}
+LARGE = {f'{name}{{job="polity", instance="n1"}}': "1x10" for name in ("up", "polity_has_quorum")}
+N4 = '{job="polity", instance="n4"}'
+"""A node of a large cluster, on which only /node-metrics is scraped."""
 NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
 
 
@@ -253,6 +256,10 @@ NO_SPARE = {'polity_problem{level="warning", kind="no_spare", role=""}': "1x20"}
         (UP, "26h", []),
         ({'up{job="node"}': "1x10"}, "10m", ["PolityNoMetrics"]),
         ({'up{job="polity"}': "0x10"}, "10m", ["PolityAgentDown", "PolityNoMetrics"]),
+        (LARGE | {f"up{N4}": "1x10"}, "10m", []),
+        (LARGE | {f"up{N4}": "0x10"}, "10m", ["PolityAgentDown"]),
+        (LARGE | {f"up{N4}": "1x10", f"polity_ledger_healthy{N4}": "0x10"}, "10m", ["PolityLedgerDamaged"]),
+        ({'up{job="polity", instance="n1"}': "0x10", f"up{N4}": "1x10"}, "3m", ["PolityNoMetrics"]),
         (UP | DOWN, "1m", []),
         (UP | DOWN, "3m", ["PolityWorkNotDone"]),
         (UP | NO_SPARE, "5m", []),

@@ -24,6 +24,7 @@ from polity_cli.errors import PolityError
 from polity_cli.membership.group_rescue.follower import RescueFollower
 from polity_cli.membership.maintainer import MembershipMaintainer
 from polity_cli.system.clock import backoff_s
+from polity_cli.system.log import logger
 from polity_cli.transport.port import Node
 from polity_cli.transport.spares import cluster_label
 from polity_cli.wire.affiliation import Affiliation
@@ -187,4 +188,5 @@ def simulate(scenario, size, seed=0):
     """Run one schedule, and return its `Spread`. Raises Violation."""
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         patch.setattr("os.fsync", lambda fd: None)
+        patch.setattr(logger, "warning", lambda *_, **__: None)  # each follower would print a line
         return scenario(_LargeGroup(size, patch, folder, random.Random(seed), stack))
