@@ -59,21 +59,19 @@ class Reserve:
         """Return whether none of the nodes `ahead` has answered, although all of them were asked."""
         return self._silent.issuperset(ahead)
 
-    def ask(self, session: Session, ahead: Sequence[str], digest: str) -> list[Incident]:
-        """Ask the source, or else the next few nodes. Returns the incidents of a journal that differs."""
+    def ask(
+        self, session: Session, ahead: Sequence[str], digest: str
+    ) -> tuple[dict[str, PeerState], list[Incident]]:
+        """Ask the source, or else the next few nodes. The result is that of the function `ask`."""
         if self.source is not None and self.source in ahead:
             asked = [self.source]
         else:
-            asked = shuffled([node for node in ahead if node not in self._silent])[:_ASKED_AT_ONCE]
-        request = {"digest": digest, EVEN_IF_IDLE: True}
-        answers = dict(session.ask_agents(asked, TOPIC, request, Deadline(ANSWER_S)))
+            asked = shuffled(node for node in ahead if node not in self._silent)[:_ASKED_AT_ONCE]
+        states, incidents = ask(session, asked, digest, even_if_idle=True)
         # The earliest node keeps the chain of copies short.
-        self.source = next((node for node in ahead if _STATE_KEY in answers.get(node, {})), None)
-        if self.source is None:
-            self._silent.update(asked)
-            return []
-        self._silent.clear()
-        return list(incidents_in(answers[self.source].get("incidents")))
+        self.source = next((node for node in ahead if node in states), None)
+        self._silent = set() if states else self._silent.union(asked)
+        return states, incidents
 
 
 def living_voters(session: Session) -> list[str]:
@@ -82,8 +80,8 @@ def living_voters(session: Session) -> list[str]:
 
 def has_notifications(session: Session, node: str) -> bool:
     """Return whether a node's agent has read a [notify] table, even if other nodes send the messages."""
-    answers = session.ask_agents([node], TOPIC, {EVEN_IF_IDLE: True}, Deadline(ANSWER_S))
-    return any(_STATE_KEY in body for _, body in answers)
+    states, _ = ask(session, [node], even_if_idle=True)
+    return node in states
 
 
 def answer(state: PeerState, journal: Journal, request: Body) -> Body:
@@ -93,7 +91,7 @@ def answer(state: PeerState, journal: Journal, request: Body) -> Body:
 
 
 def ask(
-    session: Session, nodes: Collection[str], digest: str | None = None
+    session: Session, nodes: Collection[str], digest: str | None = None, *, even_if_idle: bool = False
 ) -> tuple[dict[str, PeerState], list[Incident]]:
     """Return the states of the nodes that notify, and the incidents of journals that differ from `digest`.
 
@@ -101,7 +99,8 @@ def ask(
     """
     states = {}
     incidents: list[Incident] = []
-    for node, body in session.ask_agents(nodes, TOPIC, {"digest": digest}, Deadline(ANSWER_S)):
+    request = {"digest": digest, EVEN_IF_IDLE: even_if_idle}
+    for node, body in session.ask_agents(nodes, TOPIC, request, Deadline(ANSWER_S)):
         fields = body.get(_STATE_KEY)
         if isinstance(fields, dict):
             states[node] = PeerState(*(fields.get(key) is True for key in PeerState._fields))

@@ -139,7 +139,7 @@ class NotifyService:
                     due_s += _NON_VOTER_S
             else:
                 self._is_idle = True
-                self._notifier.state = PeerState()
+                self._step_down()
                 self._reserve = peers.Reserve()
                 due_s += _NON_VOTER_S
         self._finish()
@@ -207,10 +207,14 @@ class NotifyService:
         """Stay in reserve and copy a journal, unless none of the nodes `ahead` has notifications."""
         if self._reserve.is_first(ahead):
             return
-        journal = self._notifier.journal
-        self._notifier.restore(journal.merged(self._reserve.ask(session, ahead, journal.digest)))
-        self._notifier.state = PeerState()
+        self._step_down()
+        states, incidents = self._reserve.ask(session, ahead, self._notifier.journal.digest)
+        self._notifier.hear(states, incidents, asked_all=False)
         self._is_in_reserve = True
+
+    def _step_down(self) -> None:
+        """Give up any part in the notifications. A fresh node stays so until it meets one that is not."""
+        self._notifier.state = PeerState(is_fresh=self._notifier.state.is_fresh)
 
     def _order(self, session: Session) -> peers.NotifyOrder:
         members = session.members()

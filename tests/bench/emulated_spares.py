@@ -81,7 +81,7 @@ class ListedSpares:
         return f"{self._host}:{server.sockets[0].getsockname()[1]}"
 
     def _answer(self, message, reply):
-        if message.startswith(QUESTION) and EVEN_IF_IDLE in decode(message.removeprefix(QUESTION)):
+        if message.startswith(QUESTION) and decode(message.removeprefix(QUESTION)).get(EVEN_IF_IDLE):
             self.received["questions"] += 1
             reply(encode(notify_answer(PeerState(), Journal(), {})))
         elif message.startswith(QUESTION):

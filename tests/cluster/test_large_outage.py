@@ -37,4 +37,4 @@ def test_spares_report_the_loss_of_all_voters_and_the_recovery(cluster, tmp_path
     cluster_id = record_of(rescuer).polity
     wait_for(lambda: all(record_of(it).polity == cluster_id for it in spares), _TIMEOUT_S, "all to follow")
     wait_for(lambda: "quorum" in mail.read_text().removeprefix(sent), _TIMEOUT_S, "the all-clear")
-    print(mail.read_text())
+    assert "the whole cluster was down" not in mail.read_text()

@@ -81,6 +81,17 @@ def test_one_spare_reports_the_loss_and_all_copy_the_incident(monkeypatch, tmp_p
         assert {incident.kind for incident in each._notifier.journal.open} == {"no_quorum"}
 
 
+def test_a_reserve_does_not_take_the_outage_for_a_reboot_of_all_nodes(monkeypatch, tmp_path):
+    monkeypatch.setattr(service, "boot_id", lambda: "boot")
+    outage = Outage(monkeypatch, tmp_path, SPARES, SPARES)
+    notifiers = [each._notifier for each in outage.services.values()]
+    outage.run(3)
+    assert all(notifier.state.is_fresh for notifier in notifiers)
+    notifiers[0].restore(notifiers[0].journal.changed([notifiers[0]._outages.mark]))  # it has met a voter
+    outage.run(3)
+    assert not any(notifier.state.is_fresh for notifier in notifiers)
+
+
 def test_in_a_small_group_every_spare_polls_all_others(monkeypatch, tmp_path):
     outage = Outage(monkeypatch, tmp_path, SPARES[:10], SPARES[:10])
     outage.run()

@@ -93,7 +93,7 @@ class _LargeGroup(_Group):
         return Affiliation(voter_list.polity, voter_list.epoch, node != NON_VOTER, has_quorum, False, False)
 
     def _send_directly(self, settings, serf, agent, nodes, message, deadline):
-        current().sleep(0.02)
+        current().sleep(0.002)  # a rescue needs three round trips for each node, within its reservation
         replies = ((node, self._receive(node, message)) for node in sorted(nodes) if node not in self.down)
         return ((node, reply) for node, reply in replies if reply)
 

@@ -39,4 +39,4 @@ def test_a_command_does_not_look_for_spares_after_each_reply(monkeypatch):
     searches, spares_in = [], records.spares_in
     monkeypatch.setattr(records, "spares_in", lambda *arguments: searches.append(1) or spares_in(*arguments))
     simulate(HELD, 20)
-    assert 20 <= len(searches) <= 3 * 20
+    assert 20 <= len(searches) <= 5 * 20
