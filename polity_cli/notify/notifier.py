@@ -105,6 +105,10 @@ class Notifier:
         self.journal = journal
         self._update_is_fresh()
 
+    def note_earlier_quorum(self) -> None:
+        """Report a missing quorum as a loss, without the delay that a node gets after it has booted."""
+        self._tracker.has_had_quorum = True
+
     def whom_to_ask(self, voters: Collection[str]) -> list[str]:
         """Return the voters to poll: just the leader if this voter is a plain follower, otherwise all."""
         leaders = [node for node, other in self._others.items() if other.is_healthy_leader]

@@ -87,6 +87,8 @@ class NotifyService:
         self._is_restored = False
         self._is_idle = False
         """Whether the service is idle because the node is a non-voter or a reserve."""
+        self._was_non_voter = False
+        """Whether the node has been a non-voter. A spare is one only while Serf shows a quorum."""
         self._last_round_s = monotonic()
         self._next_heartbeat_s = -inf
         self._delivery: _Delivery | None = None
@@ -138,11 +140,14 @@ class NotifyService:
                 if self._is_in_reserve and self._reserve.source is not None:
                     due_s += _NON_VOTER_S
             else:
-                self._is_idle = True
-                self._step_down()
-                self._reserve = peers.Reserve()
+                self._become_idle()
                 due_s += _NON_VOTER_S
         self._finish()
+
+    def _become_idle(self) -> None:
+        self._is_idle = self._was_non_voter = True
+        self._step_down()
+        self._reserve = peers.Reserve()
 
     def _try_round(self) -> None:
         try:
@@ -190,6 +195,8 @@ class NotifyService:
         try:
             with self._client.session(self._stop, ANSWER_S) as session:
                 order = self._order(session)
+                if order.reserves and self._was_non_voter:  # it may meet no leader that tells it so
+                    notifier.note_earlier_quorum()
                 if self._node in order.reserves and not notifier.state.is_sending:
                     self._take_reserve_step(session, order.ahead_of(self._node))
                 if self._is_in_reserve:

@@ -29,7 +29,7 @@ SPARES = [f"spare{number:02}" for number in range(40)]
 class Outage:
     """All voters have failed. The `configured` spares have a [notify] table."""
 
-    def __init__(self, patch, folder, spares, configured):
+    def __init__(self, patch, folder, spares, configured, has_booted=False):
         self.now_s = 0.0
         self.senders = []
         self.most_asked = Counter()
@@ -49,7 +49,8 @@ class Outage:
         }
         for each in self.services.values():
             each._restore()
-            each._is_idle = True
+            if not has_booted:
+                each._become_idle()
 
     @staticmethod
     def _poll_status():
@@ -79,6 +80,14 @@ def test_one_spare_reports_the_loss_and_all_copy_the_incident(monkeypatch, tmp_p
     assert max(outage.most_asked.values()) <= 8
     for each in outage.services.values():  # a rescue may make any of them send the all-clear
         assert {incident.kind for incident in each._notifier.journal.open} == {"no_quorum"}
+
+
+@pytest.mark.parametrize("configured", [SPARES[2:], SPARES[-3:]], ids=["one active", "only reserves"])
+@pytest.mark.parametrize("has_booted", [False, True])
+def test_a_lone_sender_waits_a_minute_only_after_a_boot(monkeypatch, tmp_path, configured, has_booted):
+    outage = Outage(monkeypatch, tmp_path, SPARES, configured, has_booted)
+    outage.run(15)
+    assert outage.senders == ([] if has_booted else configured[:1])
 
 
 def test_a_reserve_does_not_take_the_outage_for_a_reboot_of_all_nodes(monkeypatch, tmp_path):
