@@ -17,8 +17,7 @@ from polity_cli.consensus.voter_list import VoterList
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.transport.port import ANSWER_S, LEAVING, Node
-from polity_cli.transport.slow_agent import is_large_cluster
-from polity_cli.transport.spares import NO_CLUSTER, cluster_label, has_live_quorum
+from polity_cli.transport.spares import NO_CLUSTER, has_live_quorum
 
 _SAMPLE = 3
 """How many replaceable nodes are asked for the voter list. Two answers are enough, so one node may hang."""
@@ -63,18 +62,6 @@ def skipped_newcomers(sender: str, members: Collection[Node], voter_list: VoterL
     if sender in listed or not is_large_group(members) or not has_live_quorum(members, voter_list):
         return set()
     return {node.name for node in members if node.auto == NO_CLUSTER} - listed
-
-
-def presumed_spares(members: Collection[Node], voter_list: VoterList) -> list[str]:
-    """Return the live nodes of a large cluster that are spares if `voter_list` is current, sorted by name.
-
-    Nodes whose tags show another cluster are never among them.
-    """
-    if not is_large_cluster(members):
-        return []
-    labels = cluster_label(voter_list), NO_CLUSTER, LEAVING
-    replaceable = {node.name for node in members if node.is_live_voter and node.auto in labels}
-    return sorted(replaceable - {entry.node for entry in voter_list.voters})
 
 
 def sample_of(spares: Sequence[str], start: float) -> set[str]:

@@ -14,13 +14,13 @@ from polity_cli.client.cluster_choice import choose_cluster, may_be_from_stale_n
 from polity_cli.client.large_groups import (
     NoList,
     awaits_cluster,
-    presumed_spares,
     sample_of,
     sample_voter_list,
     skipped_newcomers,
 )
 from polity_cli.client.ledger_reader import LedgerReader
 from polity_cli.client.local import entered_record
+from polity_cli.client.presumed_spares import presumed_spares
 from polity_cli.client.setup_hints import missing_voters_hint
 from polity_cli.consensus import epochs
 from polity_cli.consensus.messages import NO_POLITY

@@ -12,7 +12,8 @@ from math import inf
 
 from polity_cli.client.client import Client
 from polity_cli.client.connect import SERF_LIMIT_S
-from polity_cli.client.large_groups import all_await_cluster, presumed_spares
+from polity_cli.client.large_groups import all_await_cluster
+from polity_cli.client.presumed_spares import presumed_spares
 from polity_cli.client.session import Session
 from polity_cli.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.config.settings import Settings

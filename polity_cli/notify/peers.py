@@ -7,7 +7,7 @@ name join the voters in that. The others are *reserves*, so that no node has to 
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from polity_cli.client.large_groups import presumed_spares
+from polity_cli.client.presumed_spares import presumed_spares
 from polity_cli.client.session import Session
 from polity_cli.consensus.voter_list import VoterList
 from polity_cli.notify.journal import Incident, Journal, incidents_in
