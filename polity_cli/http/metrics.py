@@ -41,12 +41,12 @@ class Metrics:
         self._checked_at_s: float | None = None
 
     def text(self, status: dict[str, Any]) -> bytes:
-        """Return the samples as text. `status` is the object that `GET /status` returns."""
-        return self.node_text(status["node"], _cluster_metrics(status))
+        """Return the samples as text.
 
-    def node_text(self, node: str | None, more: Iterable[Metric] = ()) -> bytes:
-        """Return the samples that need no other node, and `more`, as text."""
-        metrics = [_info(node), *more, *self._node_metrics(node)]
+        `status` is the object that `GET /status` returns, or only its `node` for the samples of this node.
+        """
+        cluster = _cluster_metrics(status) if "outcome" in status else ()
+        metrics = [_info(status["node"]), *cluster, *self._node_metrics(status["node"])]
         if self._durations is not None:
             metrics.append(_histogram(self._durations))
             metrics.extend(ProcessCollector(registry=CollectorRegistry()).collect())

@@ -49,7 +49,7 @@ def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
         node = None
         with suppress(PolityError), connect_to_serf(settings, ANSWER_S) as serf:
             node = node_name(serf)
-        return HttpResponse(200, _METRICS_TYPE, metrics.node_text(node))
+        return HttpResponse(200, _METRICS_TYPE, metrics.text({"node": node}))
 
     return {
         **file_routes(),
