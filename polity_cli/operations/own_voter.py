@@ -3,7 +3,8 @@
 Without a readable ledger, the functions return empty results (see `LedgerReader`). All may raise LedgerError.
 """
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from polity_cli.client.local import entered_record, known_roles, stored_name, tenure_in
 from polity_cli.client.session import Session
@@ -92,3 +93,14 @@ def note_on_case(session: Session, role: str, won: Tenure) -> str:
             if other != name and other.lower() == name.lower():
                 return f"{role} is a new role, separate from {other}, because role names are case-sensitive"
     return ""
+
+
+@contextmanager
+def ignoring_ledger(session: Session) -> Iterator[None]:
+    """Apply `Session.ignore_ledger` only within this context, for callers that need the ledger later."""
+    reader = session.ledger_reader
+    session.ignore_ledger()
+    try:
+        yield
+    finally:
+        session.ledger_reader = reader

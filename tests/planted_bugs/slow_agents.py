@@ -229,7 +229,7 @@ def a_standby_trusts_the_ledger_of_a_hung_agent(patch):
 
 @bug(HungAgents("HA1", hung_agents.the_waiters_ahead_have_left))
 def a_standby_reads_its_position_from_the_ledger_of_a_hung_agent(patch):
-    patch.setattr(seats, "_ignoring_ledger", nullcontext)
+    patch.setattr(seats, "ignoring_ledger", nullcontext)
 
 
 @bug(HungAgents("HA2", hung_agents.the_agent_is_late))

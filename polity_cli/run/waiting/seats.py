@@ -13,14 +13,15 @@ rarely, or when notifications show enough handovers to bring them near the front
 therefore independent of the queue length.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from math import inf
 
 from polity_cli.client.session import Session
 from polity_cli.consensus.places import Place, RoleQueue
 from polity_cli.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.operations.direct_reads import is_patient
+from polity_cli.operations.own_voter import ignoring_ledger
 from polity_cli.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.run.run_locks import has_runner
@@ -207,7 +208,7 @@ class Seats:
             session.waits_for_agent = False
         if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
             limit_s = max(QUERY_TIMEOUT_S, timeout_s) if is_patient(session) else QUERY_TIMEOUT_S
-            with _ignoring_ledger(session) if self._is_agent_hung else nullcontext():
+            with ignoring_ledger(session) if self._is_agent_hung else nullcontext():
                 self._read(session, own, Deadline(limit_s))
             self._read_s = monotonic()
             self.is_outdated = False
@@ -460,14 +461,3 @@ class Seats:
             # reliable.
             seat.hint = seat.hint._replace(lease_ms=0)
             seat.lease_until_s = 0.0
-
-
-@contextmanager
-def _ignoring_ledger(session: Session) -> Iterator[None]:
-    """Apply `Session.ignore_ledger` only within this context. The later steps of a run need the ledger."""
-    reader = session.ledger_reader
-    session.ignore_ledger()
-    try:
-        yield
-    finally:
-        session.ledger_reader = reader
