@@ -16,6 +16,7 @@ from polity_cli.transport.endpoint import Endpoint
 from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.cluster.commands import ask
 from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
+from tests.support.commands import NO_AGENT
 from tests.transport.agents import TAG, FakeSerf, agents
 
 FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
@@ -36,7 +37,7 @@ def check(tmp_path, monkeypatch):
         client = serf.connect("n1")
         client.members_filtered = lambda name: [member for member in client.members() if member.name == name]
         client.stats = lambda: {"event_handlers": handlers}
-        settings = Settings("", None, str(tmp_path), "polity", None, direct=table)
+        settings = Settings(NO_AGENT, None, str(tmp_path), "polity", None, direct=table)
         return list(direct.check_direct(settings, client, "n1"))[-1]
 
     return check
