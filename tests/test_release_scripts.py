@@ -53,6 +53,11 @@ def test_the_python_step_runs_the_quick_tests_with_the_interpreter_that_it_has_i
     assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 
+def test_a_release_runs_the_quick_tests_on_a_host_with_systemd(run):
+    assert ".venv/bin/python -m tests.hosts.developer_machine" in run("release")[1]
+    assert run("release", "systemd", FAILS=".venv/bin/python")[0] == 1
+
+
 def test_a_failure_builds_nothing_and_shows_how_to_continue(run):
     code, commands, error = run("release", "check", "tests", "package", FAILS="scripts/test")
     assert (code, [command.split()[0] for command in commands]) == (1, ["scripts/check", "scripts/test"])
