@@ -18,7 +18,15 @@ from polity_cli.run.process import watchdog
 from polity_cli.run.process.watchdog import _wait_for
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
-from tests.run.process.watchdogs import TIMEOUT_S, Runner, Start, shell, wait_until_gone, written
+from tests.run.process.watchdogs import (
+    TIMEOUT_S,
+    WITHOUT_TERMINAL,
+    Runner,
+    Start,
+    shell,
+    wait_until_gone,
+    written,
+)
 from tests.simulator.source import replace_source
 from tests.support.privileges import AS_NOBODY
 
@@ -235,6 +243,14 @@ def test_a_process_of_another_user_is_reported_and_the_role_is_not_released(
         assert f"polity: cannot kill sleep (process {pid}, user root). " in capfd.readouterr().err
     finally:
         os.kill(pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+@WITHOUT_TERMINAL
+def test_injected_bug_the_role_is_released_despite_survivors(start, tmp_path, sudo, capfd, monkeypatch):
+    monkeypatch.setenv("IGNORES_SURVIVORS", "yes")
+    with pytest.raises(AssertionError, match="that would tell other nodes"):
+        test_a_process_of_another_user_is_reported_and_the_role_is_not_released(start, tmp_path, sudo, capfd)
 
 
 @pytest.mark.parametrize("closed", ["", "2>&-", ">&- 2>&-"])
