@@ -12,6 +12,7 @@ import pytest
 
 from polity_cli.config.settings import Settings, load
 from polity_cli.failover import hook_process
+from tests.support.commands import NO_AGENT
 
 
 @pytest.fixture
@@ -20,6 +21,7 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     path = tmp_path / "polity.toml"
     path.write_text("[roles.primary]\n")
     monkeypatch.setenv("POLITY_CONFIG", str(path))
+    monkeypatch.setenv("SERF_RPC_ADDR", NO_AGENT)  # the process sets a tag on the Serf agent that it finds
     monkeypatch.setenv("POLITY_HOOK_LOG", str(tmp_path / "log"))
     return path
 

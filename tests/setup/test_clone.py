@@ -26,6 +26,7 @@ def join(tmp_path, monkeypatch, hardware):
     monkeypatch.setattr(machines.systemd, "find_unit", lambda name: None)
     monkeypatch.setattr(machines, "_running_serf", lambda settings: None)
     monkeypatch.setattr(machines.LocalMachine, "voter_list", lambda self, node: None)
+    monkeypatch.setattr(clone, "is_agent_up", lambda settings, node: False)  # it asks this machine's Serf
     monkeypatch.setattr("polity_cli.serf.config.process_at", lambda address: None)
     paths = Paths(str(tmp_path / "polity.toml"), str(tmp_path), str(tmp_path / "lib/keyring"))
     (tmp_path / "polity.toml").write_text('state_dir = "state"\n')
