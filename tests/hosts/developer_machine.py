@@ -28,6 +28,18 @@ table inet tests {
     }
 }
 """
+_CULPRITS = "/tmp/culprits"
+# The counter cannot tell which test it was, but each Python process can.
+_TRACER = f"""
+import os, sys
+
+def trace(event, arguments):
+    if event == "socket.connect" and arguments[1][:2] == ("127.0.0.1", 7373) and os.getuid() == {{uid}}:
+        with open("{_CULPRITS}", "a") as log:
+            print(os.environ.get("PYTEST_CURRENT_TEST", sys.argv), "has connected to Serf", file=log)
+
+sys.addaudithook(trace)
+"""
 
 
 def add_work(host: Host) -> None:
@@ -45,8 +57,24 @@ def give_checkout_to_user(host: Host) -> None:
     host.do("mkdir /run/checkout /run/checkout/new /run/checkout/work")
     layers = f"lowerdir={root},upperdir=/run/checkout/new,workdir=/run/checkout/work"
     host.do(f"mount -t overlay overlay -o {layers} {root}")
-    host.do(f"find {root} -type d -exec chown ops: {{}} +")
+    # A new owner copies a file to the upper layer, so only the caches get one, besides the directories.
+    owned = r"\( -type d -o -path '*/.*_cache/*' -o -path '*/.hypothesis/*' \)"
+    host.do(f"find {root} {owned} -exec chown ops: {{}} +")
     host.do(as_ops("git config --global safe.directory '*'"))
+
+
+def behave_like_a_laptop(host: Host) -> None:
+    """Undoes what is unusual about a test host: a /tmp that only root can write to, and a fixed load."""
+    host.do("chmod 1777 /tmp; umount /proc/loadavg")
+
+
+def watch_user(host: Host) -> None:
+    """Starts to record the user's traffic to the cluster."""
+    host.install("/run/counter.nft", _COUNTER)
+    host.do("nft --file /run/counter.nft")
+    (packages,) = ROOT.glob(".venv/lib/python*/site-packages")
+    host.install(f"{packages}/trace_connections.py", _TRACER.format(uid=int(host.do("id -u ops"))))
+    host.install(f"{packages}/trace_connections.pth", "import trace_connections\n")
 
 
 def state_of(host: Host) -> list[str]:
@@ -56,6 +84,7 @@ def state_of(host: Host) -> list[str]:
     members = json.loads(host.do("serf members -format json"))["members"]
     return [
         f"{counter['counter']['packets']} packets from ops to the cluster's ports",
+        *sorted(set(host.read(_CULPRITS).splitlines())),
         *(f"{role['role']}: {role['holder']} in term {role['term']}" for role in roles),
         *sorted(f"{member['name']} has the tags {member['tags']}" for member in members),
         *host.do(f"systemctl show --property=Id,ActiveState,InvocationID {_UNITS}").splitlines(),
@@ -72,8 +101,8 @@ def main(arguments: list[str]) -> int:
         add_work(host)
         add_user(host)
         give_checkout_to_user(host)
-        host.install("/run/counter.nft", _COUNTER)
-        host.do("nft --file /run/counter.nft")
+        behave_like_a_laptop(host)
+        watch_user(host)
 
         before = state_of(host)
         tests = as_ops(f"LANG=C.UTF-8 exec {shlex.join([str(ROOT / 'scripts/test'), *arguments])}")
