@@ -73,8 +73,9 @@ def watch_user(host: Host) -> None:
     host.install("/run/counter.nft", _COUNTER)
     host.do("nft --file /run/counter.nft")
     (packages,) = ROOT.glob(".venv/lib/python*/site-packages")
-    host.install(f"{packages}/trace_connections.py", _TRACER.format(uid=int(host.do("id -u ops"))))
-    host.install(f"{packages}/trace_connections.pth", "import trace_connections\n")
+    tracer = _TRACER.format(uid=int(host.do("id -u ops")))
+    # Importing a module would need a second descriptor, which some tests do not grant.
+    host.install(f"{packages}/trace_connections.pth", f"import sys; exec({tracer!r}, {{}})\n")
 
 
 def state_of(host: Host) -> list[str]:
