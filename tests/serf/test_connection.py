@@ -89,10 +89,13 @@ def test_the_client_connects_to_an_ipv6_address():
         assert not thread.is_alive()
 
 
-def test_all_addresses_of_a_host_name_are_tried():
-    # localhost is ::1 first on many systems, where the scripted server does not listen.
-    with server(Peer.until_closed) as addr:
-        SerfClient.connect("localhost:" + addr.rpartition(":")[2]).close()
+def test_all_addresses_of_a_host_name_are_tried(monkeypatch):
+    with server(Peer.until_closed) as addr, socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        addresses = refusing.getsockname(), parse_address(addr)
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 0, "", address) for address in addresses]
+        monkeypatch.setattr(connection.socket, "getaddrinfo", lambda *_, **__: found)
+        SerfClient.connect("two-addresses.invalid").close()
 
 
 def test_an_unknown_host_is_unreachable(monkeypatch):
