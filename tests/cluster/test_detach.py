@@ -396,7 +396,7 @@ def test_a_reload_reports_a_missing_agent_and_a_rejected_file(node, tmp_path):
 
 @pytest.mark.release
 def test_an_agent_of_an_older_version_is_not_reloaded(node, tmp_path):
-    with release(node, releases.LATEST, tmp_path):
+    with release(node, releases.BEFORE_KNOWN_LOCKS, tmp_path):
         detach(node)
     ok(ask(node, "found", "--expect", "1", "--wait"))
     done = node.polity("agent", "--reload")

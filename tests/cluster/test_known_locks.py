@@ -19,7 +19,7 @@ from tests.cluster.holds import role as role
 from tests.cluster.holds import waiting
 from tests.cluster.maintenance import WAIT_LIMIT_S, Workload, configured, told
 from tests.cluster.runs import end, running
-from tests.support.releases import LATEST, exported, use
+from tests.support.releases import BEFORE_KNOWN_LOCKS, exported, use
 
 pytestmark = pytest.mark.slow
 
@@ -110,11 +110,11 @@ def test_a_pause_gets_its_turn_between_workers_that_never_rest(polities, role):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("is_old", [False, True], ids=["current", "latest-release"])
+@pytest.mark.parametrize("is_old", [False, True], ids=["current", "older-release"])
 def test_a_drain_waits_for_a_command_with_a_timeout_if_its_node_reports_it(cluster, tmp_path, is_old):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     if is_old:
-        use(n1, exported(LATEST, tmp_path))
+        use(n1, exported(BEFORE_KNOWN_LOCKS, tmp_path))
         n1.kill_voter()
         n1.start_voter()
     with Workload(tmp_path, n3) as work:

@@ -14,6 +14,7 @@ from tests.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import (
     BEFORE_CATCH_UP,
+    BEFORE_KNOWN_LOCKS,
     BEFORE_PINS,
     BEFORE_PROBATIONS,
     BEFORE_RECORDS,
@@ -39,6 +40,7 @@ WITH_USES = [
     pytest.param(BEFORE_PROBATIONS, marks=pytest.mark.release),
     pytest.param(BEFORE_STOP, marks=pytest.mark.release),
     pytest.param(BEFORE_CATCH_UP, marks=pytest.mark.release),
+    pytest.param(BEFORE_KNOWN_LOCKS, marks=pytest.mark.release),
     LATEST,
 ]
 

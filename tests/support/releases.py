@@ -30,9 +30,12 @@ RELEASES = (
     "02d51dd0",
     "aa49b4dc",
     "6235a321",
+    "30309e31",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
+BEFORE_KNOWN_LOCKS = "6235a321"
+"""A release that reports no known locks, writes no Serf file, and reloads its agent only through systemd."""
 BEFORE_CATCH_UP = "aa49b4dc"
 """A release that has no `job add --catch-up`, and does not report suspended commands."""
 BEFORE_STOP = "02d51dd0"

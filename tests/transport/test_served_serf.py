@@ -11,7 +11,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.transport.served_serf import OtherSerfCluster, ServedSerf
 from tests.cluster.commands import UNFIT, ask, ok
 from tests.support.agents import polity_agent
-from tests.support.releases import LATEST, exported, use
+from tests.support.releases import BEFORE_KNOWN_LOCKS, exported, use
 
 
 @pytest.fixture
@@ -118,7 +118,7 @@ def test_a_released_agent_is_used_despite_the_file_of_a_newer_one(site, gateway,
     publish().withdraw()
     shared = "--state-dir", str(site.state_dir)
     current = gateway.settings
-    use(gateway, exported(LATEST, tmp_path))
+    use(gateway, exported(BEFORE_KNOWN_LOCKS, tmp_path))
     with polity_agent(gateway, "--vote", *shared):
         gateway.settings = current
         ok(ask(gateway, "found", "--expect", "1", "--wait", *shared))
