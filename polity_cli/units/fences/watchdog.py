@@ -18,7 +18,6 @@ from polity_cli.run.spec import MAX_CLOCK_RATE_RATIO, Bounds
 from polity_cli.system import files, systemd
 from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
-from polity_cli.units import watchdog_owner
 from polity_cli.units.fences import watchdog_devices
 from polity_cli.units.fences.interface import FenceTiming, Fencing
 from polity_cli.units.fences.watchdog_devices import Candidate
@@ -26,6 +25,8 @@ from polity_cli.units.watchdog_owner import FOLDER, SOCKET, Claim, claims, confi
 from polity_cli.wire.managed_services import Effect, ServiceProblem
 
 UNIT = "polity-watchdog.service"
+_OWNER_MODULE = "polity_cli.units.watchdog_owner"
+"""The name that every release runs. The services of a node share the unit, whatever their versions are."""
 HINT = (
     "load the machine's watchdog driver or the softdog module at every boot; see "
     "docs/samples/watchdog-driver@.service. A device cannot be shared, so systemd's RuntimeWatchdogSec= "
@@ -224,7 +225,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=notify
-ExecStart={command_line([sys.executable, "-P", "-m", watchdog_owner.__name__])}
+ExecStart={command_line([sys.executable, "-P", "-m", _OWNER_MODULE])}
 RuntimeDirectory={FOLDER.removeprefix("/run/")}
 RuntimeDirectoryPreserve=yes
 OOMScoreAdjust=-1000
