@@ -70,31 +70,31 @@ _MODULES = {
     "__version__": "polity_cli.version",
     "Polity": "polity_cli.api",
     "Election": "polity_cli.library.election",
-    "Watch": "polity_cli.watch.iterator",
-    "RoleChange": "polity_cli.watch.outbox",
+    "Watch": "polity_cli.roles.watch.iterator",
+    "RoleChange": "polity_cli.roles.watch.outbox",
     "Hold": "polity_cli.library.hold",
     "Held": "polity_cli.library.standby",
     "Standby": "polity_cli.library.standby",
     "SerfClient": "polity_cli.serf.client",
-    "QuorumPercentage": "polity_cli.consensus.quorum",
-    "SimpleMajority": "polity_cli.consensus.quorum",
+    "QuorumPercentage": "polity_cli.core.consensus.quorum",
+    "SimpleMajority": "polity_cli.core.consensus.quorum",
     "LamportWindow": "polity_cli.serf.lamport",
-    "Tenure": "polity_cli.consensus.tenure",
-    "HistoryEntry": "polity_cli.consensus.history",
-    "Level": "polity_cli.status.work",
-    "Maintenance": "polity_cli.status.work",
-    "Problem": "polity_cli.status.work",
-    "ScheduledJob": "polity_cli.status.work",
-    "Service": "polity_cli.status.work",
-    "Work": "polity_cli.status.work",
+    "Tenure": "polity_cli.core.consensus.tenure",
+    "HistoryEntry": "polity_cli.core.consensus.history",
+    "Level": "polity_cli.monitoring.status.work",
+    "Maintenance": "polity_cli.monitoring.status.work",
+    "Problem": "polity_cli.monitoring.status.work",
+    "ScheduledJob": "polity_cli.monitoring.status.work",
+    "Service": "polity_cli.monitoring.status.work",
+    "Work": "polity_cli.monitoring.status.work",
 }
 """The module of each name, except for the errors."""
 
 if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.api import Polity
-    from polity_cli.consensus.history import HistoryEntry
-    from polity_cli.consensus.quorum import QuorumPercentage, SimpleMajority
-    from polity_cli.consensus.tenure import Tenure
+    from polity_cli.core.consensus.history import HistoryEntry
+    from polity_cli.core.consensus.quorum import QuorumPercentage, SimpleMajority
+    from polity_cli.core.consensus.tenure import Tenure
     from polity_cli.errors import (
         BadConfiguration,
         BadInput,
@@ -137,12 +137,12 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
     from polity_cli.library.election import Election
     from polity_cli.library.hold import Hold
     from polity_cli.library.standby import Held, Standby
+    from polity_cli.monitoring.status.work import Level, Maintenance, Problem, ScheduledJob, Service, Work
+    from polity_cli.roles.watch.iterator import Watch
+    from polity_cli.roles.watch.outbox import RoleChange
     from polity_cli.serf.client import SerfClient
     from polity_cli.serf.lamport import LamportWindow
-    from polity_cli.status.work import Level, Maintenance, Problem, ScheduledJob, Service, Work
     from polity_cli.version import __version__ as __version__
-    from polity_cli.watch.iterator import Watch
-    from polity_cli.watch.outbox import RoleChange
 else:  # Hide `__getattr__` from type checkers, which would otherwise accept any name.
 
     def __getattr__(name: str) -> object:

@@ -16,19 +16,23 @@ from types import TracebackType
 from typing import Any, ClassVar, Self
 from weakref import WeakSet, WeakValueDictionary
 
-from polity_cli.client.client import Client
-from polity_cli.client.explain import error_of
-from polity_cli.client.session import TENURES, Session
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
-from polity_cli.config.table_warnings import table_warning
-from polity_cli.consensus.drain_marks import roles_in
-from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.consensus.quorum import SimpleMajority
-from polity_cli.consensus.rollback import rollback_advice
-from polity_cli.consensus.slot import check_slot
-from polity_cli.consensus.tenure import Tenure, check_role
-from polity_cli.election.request import ElectionRequest
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.explain import error_of
+from polity_cli.core.client.session import TENURES, Session
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
+from polity_cli.core.config.table_warnings import table_warning
+from polity_cli.core.consensus.drain_marks import roles_in
+from polity_cli.core.consensus.history import HistoryEntry
+from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.consensus.quorum import SimpleMajority
+from polity_cli.core.consensus.rollback import rollback_advice
+from polity_cli.core.consensus.slot import check_slot
+from polity_cli.core.consensus.tenure import Tenure, check_role
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.operations.library_errors import library_errors, rewords_errors
+from polity_cli.core.operations.seats import check_seats
+from polity_cli.core.operations.user_reasons import user_reason
+from polity_cli.core.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.errors import (
     BadInput,
     ElectionAborted,
@@ -42,18 +46,18 @@ from polity_cli.library.election import Election as Election
 from polity_cli.library.election import elect_node
 from polity_cli.library.hold import Hold, notify_holds_of_close
 from polity_cli.library.standby import Held, Standby, close_all
-from polity_cli.maintenance.drain import Drain, undrain
-from polity_cli.maintenance.pause import Pause, resume
-from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
-from polity_cli.maintenance.transfer import Transfer, TransferRequest
-from polity_cli.operations.library_errors import library_errors, rewords_errors
-from polity_cli.operations.seats import check_seats
-from polity_cli.operations.user_reasons import user_reason
-from polity_cli.run.spec import BlockSpec, Bounds, RunSpec, Slot
+from polity_cli.monitoring.status.work import Work
+from polity_cli.monitoring.view.queues import read_queue_view
+from polity_cli.monitoring.view.standbys import waiting
+from polity_cli.roles.run.spec import BlockSpec, Bounds, RunSpec, Slot
+from polity_cli.roles.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
-from polity_cli.status.work import Work
+from polity_cli.services.maintenance.drain import Drain, undrain
+from polity_cli.services.maintenance.pause import Pause, resume
+from polity_cli.services.maintenance.pin_checks import unless_pinned
+from polity_cli.services.maintenance.retry_loop import TIMEOUT_S, RetryLoop
+from polity_cli.services.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.clock import Deadline
@@ -61,10 +65,6 @@ from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
-from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
-from polity_cli.view.queues import read_queue_view
-from polity_cli.view.standbys import waiting
-from polity_cli.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 
 
 @rewords_errors

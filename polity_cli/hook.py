@@ -4,7 +4,7 @@ Serf writes the payload to stdin, and sends everything from stdout *and* stderr 
 points both at /dev/null before anything can fail, and only the answer goes to a copy of the original stdout.
 After an error the hook writes to its log and sends no answer, which counts as no vote.
 
-The work itself is in `voter/hook_event.py`.
+The work itself is in `core/voter/hook_event.py`.
 """
 
 import gc
@@ -23,12 +23,12 @@ def main() -> NoReturn:
     try:
         # Imported after the redirection: during an upgrade an import can fail, and its traceback must not
         # become the answer.
-        from polity_cli.voter import hook_event  # noqa: PLC0415
+        from polity_cli.core.voter import hook_event  # noqa: PLC0415
 
         hook_event.handle(answer_fd, _has_abandoned_roles)
     except BaseException as error:  # noqa: BLE001 - the log is the only place to report it
         # The hook runs for every query, and only an error needs `logging`.
-        from polity_cli.voter.hook_log import log_error  # noqa: PLC0415
+        from polity_cli.core.voter.hook_log import log_error  # noqa: PLC0415
 
         log_error("%s: %s", type(error).__name__, error)
         code = 1
@@ -38,7 +38,7 @@ def main() -> NoReturn:
 
 def _has_abandoned_roles(state_dir: str, namespace: str, node: str) -> bool:
     """Return whether a killed `polity run` has abandoned a role that should now be released."""
-    from polity_cli.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
+    from polity_cli.roles.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
 
     return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
 

@@ -1,3 +1,3 @@
 """Exists only so that processes started before an upgrade can import it; see `successor.py`."""
 
-from polity_cli.config.settings import load as load
+from polity_cli.core.config.settings import load as load

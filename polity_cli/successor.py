@@ -1,4 +1,5 @@
-"""Keeps the old name of `polity_cli.failover.hook_process` working for processes that predate an upgrade.
+"""Keeps the old name of `polity_cli.roles.failover.hook_process` working for processes that predate an
+upgrade.
 
 Such a process manages the roles of its node until the installed program changes. Then it imports `caretaker`
 and `settings` to check that the new version works, and replaces itself by running this module.
@@ -6,7 +7,7 @@ and `settings` to check that the new version works, and replaces itself by runni
 
 import sys
 
-from polity_cli.failover.hook_process import main
+from polity_cli.roles.failover.hook_process import main
 
 if __name__ == "__main__":
     sys.argv[3:] = ["upgrade"]  # the old process's event may be weeks old, so it must not be trusted

@@ -14,10 +14,10 @@ from random import Random
 import pytest
 from hypothesis import HealthCheck, settings
 
-from polity_cli.run import run_locks
-from tests.simulation.quick import QUICK_SIMULATIONS
-from tests.simulator.sessions import simulated as simulated
-from tests.simulator.source import real_source as real_source
+from polity_cli.roles.run import run_locks
+from tests.proofs.simulation.quick import QUICK_SIMULATIONS
+from tests.proofs.simulator.sessions import simulated as simulated
+from tests.proofs.simulator.source import real_source as real_source
 
 # Fixtures for all tests, and the hook that reports their logs.
 from tests.support.clusters import (  # noqa: F401
@@ -29,8 +29,9 @@ from tests.support.clusters import (  # noqa: F401
 )
 from tests.support.privileges import sudo as sudo
 
-# On a starved machine, commands wait at a gate and stretch their limits (`operations/gate.py`). So that the
-# load does not choose which code a test runs, the tests and all programs that they start see an idle machine.
+# On a starved machine, commands wait at a gate and stretch their limits (`core/operations/gate.py`). So that
+# the load does not choose which code a test runs, the tests and all programs that they start see an idle
+# machine.
 os.environ["HOST_PROC"] = str(Path(__file__).with_name("support") / "idle_proc")
 # By default, the search for garbage takes a fifth of the time of collecting and of simulations.
 gc.set_threshold(50_000)
@@ -40,13 +41,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--regenerate-scenarios",
         action="store_true",
-        help="rewrite tests/simulation/transcripts/*.txt with what the current rules do; review the diff",
+        help="rewrite tests/proofs/simulation/transcripts with what the current rules do; review the diff",
     )
     parser.addoption(
         "--schedules",
         type=int,
         default=400,
-        help="random schedules per shape of electorate in tests/simulation (default %(default)s)",
+        help="random schedules per shape of electorate in tests/proofs/simulation (default %(default)s)",
     )
     parser.addoption(
         "--first-seed", type=int, default=0, help="seed of the first random schedule (default %(default)s)"
@@ -105,20 +106,20 @@ def _without_earlier_locks() -> None:
     run_locks._process_sockets.clear()
 
 
-_WITH_AGENTS = {Path(__file__).with_name(name) for name in ("cluster", "netns", "hosts", "samples")}
-_SIMULATIONS = {Path(__file__).with_name(name) for name in ("model", "planted_bugs", "simulation")}
+_WITH_AGENTS = {Path(__file__).with_name("real") / name for name in ("cluster", "netns", "hosts", "samples")}
+_SIMULATIONS = {Path(__file__).with_name("proofs") / name for name in ("model", "planted_bugs", "simulation")}
 """The quick tests leave these folders out, except for QUICK_SIMULATIONS, unless an argument names them."""
 _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
-        "hosts/test_debian.py",
-        "hosts/test_election_guide.py",
-        "hosts/test_groups.py",
-        "hosts/test_one_connection.py",
-        "hosts/test_rejoining.py",
-        "hosts/test_service.py",
-        "hosts/test_upgrade.py",
-        "cluster/test_run.py",
+        "real/hosts/test_debian.py",
+        "real/hosts/test_election_guide.py",
+        "real/hosts/test_groups.py",
+        "real/hosts/test_one_connection.py",
+        "real/hosts/test_rejoining.py",
+        "real/hosts/test_service.py",
+        "real/hosts/test_upgrade.py",
+        "real/cluster/test_run.py",
     )
 )
 """Files that keep a process busy for minutes. If they started late, the others would wait for them."""
@@ -174,8 +175,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 @cache
 def _folder_of(path: Path) -> Path | None:
-    """The folder directly below `tests` that has this file."""
-    return next((folder for folder in path.parents if folder.parent == Path(__file__).parent), None)
+    """The folder two levels below `tests` that has this file."""
+    return next((folder for folder in path.parents if folder.parent.parent == Path(__file__).parent), None)
 
 
 def pytest_collection_finish() -> None:

@@ -11,31 +11,31 @@ from typing import TYPE_CHECKING
 
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, FeatureContext
 from polity_cli.agent.jobs import job_reports, output_topics
-from polity_cli.client.connect import destination
-from polity_cli.config.http import HttpSettings
-from polity_cli.config.settings import Settings
-from polity_cli.failover.service import FailoverService
-from polity_cli.membership.voter_tags import VoterTags
-from polity_cli.reports.affiliation import AffiliationReporter
-from polity_cli.reports.inspector import Inspector
-from polity_cli.reports.store import ReportStore
-from polity_cli.run.holding.known_locks import lock_topics
-from polity_cli.run.lender import RunFileService
-from polity_cli.run.releasing.abandoned_roles import keep_releasing
+from polity_cli.core.client.connect import destination
+from polity_cli.core.config.http import HttpSettings
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.membership.voter_tags import VoterTags
+from polity_cli.core.transport.exchange.host import ReportHandler
+from polity_cli.core.transport.exchange.listener import listen_tcp
+from polity_cli.core.transport.questions import Topic
+from polity_cli.core.wire.affiliation import Affiliation
+from polity_cli.monitoring.reports.affiliation import AffiliationReporter
+from polity_cli.monitoring.reports.inspector import Inspector
+from polity_cli.monitoring.reports.store import ReportStore
+from polity_cli.roles.failover.service import FailoverService
+from polity_cli.roles.run.holding.known_locks import lock_topics
+from polity_cli.roles.run.lender import RunFileService
+from polity_cli.roles.run.releasing.abandoned_roles import keep_releasing
 from polity_cli.serf.connection import format_address
 from polity_cli.serf.types import Event
-from polity_cli.shutdown.coordinator import ShutdownCoordinator
+from polity_cli.services.shutdown.coordinator import ShutdownCoordinator
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.exchange.host import ReportHandler
-from polity_cli.transport.exchange.listener import listen_tcp
-from polity_cli.transport.questions import Topic
-from polity_cli.wire.affiliation import Affiliation
 
 if TYPE_CHECKING:
-    from polity_cli.http.service import HttpService
-    from polity_cli.watch.watcher import AgentWatcher
+    from polity_cli.monitoring.http.service import HttpService
+    from polity_cli.roles.watch.watcher import AgentWatcher
 
 
 class _ComponentThread:
@@ -172,7 +172,7 @@ class Components:
             self._watcher.join()
         self._watcher = None
         if settings.watch is not None:
-            from polity_cli.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
+            from polity_cli.roles.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
 
             watcher = AgentWatcher(settings, self._watch_thread.stop)
             watcher.start()
@@ -234,7 +234,7 @@ class Components:
         self._stop_http()
         self._http_settings = settings.http
         if settings.http is not None:
-            from polity_cli.http.service import HttpService  # noqa: PLC0415 - server and status take memory
+            from polity_cli.monitoring.http.service import HttpService  # noqa: PLC0415 - server and status take memory
 
             self._http = HttpService(settings, self._report_store)
             self._http_thread.start(self._http.run)
@@ -247,7 +247,7 @@ class Components:
         self._notify_topics.clear()
         self._report_store.notify_error = lambda: ""
         if settings.notify is not None:
-            from polity_cli.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
+            from polity_cli.monitoring.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
             service = NotifyService(settings, node, self._context.is_voter, self._notify_thread.stop)
             self._notify_topics.update(service.topics)

@@ -26,26 +26,44 @@ from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, 
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.setup_warnings import warn_about_unused_key, warn_about_zone
 from polity_cli.agent.startup_checks import check_address, check_ledger
-from polity_cli.client.client import Client
-from polity_cli.client.connect import check_reload, connect_to_serf, open_client
-from polity_cli.client.first_list import awaits_trim
-from polity_cli.client.former_ledgers import former_ledger_topics
-from polity_cli.client.local import entered_record, node_name
-from polity_cli.config.direct import DirectSettings
-from polity_cli.config.paths import file_of
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.messages import NO_POLITY
-from polity_cli.consensus.voter_list import VoterList
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import check_reload, connect_to_serf, open_client
+from polity_cli.core.client.first_list import awaits_trim
+from polity_cli.core.client.former_ledgers import former_ledger_topics
+from polity_cli.core.client.local import entered_record, node_name
+from polity_cli.core.config.direct import DirectSettings
+from polity_cli.core.config.paths import file_of
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.messages import NO_POLITY
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.membership.bootstrapper import Bootstrapper
+from polity_cli.core.membership.group_rescue.follower import RescueFollower
+from polity_cli.core.membership.leave_record import LeaveRecord
+from polity_cli.core.membership.log_copier import LogCopier
+from polity_cli.core.membership.maintainer import MembershipMaintainer
+from polity_cli.core.membership.member_watch import MemberChanges, MemberWatch
+from polity_cli.core.membership.record_follower import RecordFollower
+from polity_cli.core.membership.tag_keeper import TagKeeper
+from polity_cli.core.membership.voter_tags import VoterTags
+from polity_cli.core.transport.agent_lock import AgentLock
+from polity_cli.core.transport.announcements import asks_for_events, decode_announcement, is_epoch_notice
+from polity_cli.core.transport.departures import departure_topics
+from polity_cli.core.transport.direct import own_agent_unavailable
+from polity_cli.core.transport.endpoint import Endpoint
+from polity_cli.core.transport.exchange.host import ReportHandler
+from polity_cli.core.transport.exchange.keyring import KeyWatch
+from polity_cli.core.transport.exchange.server import Exchange
+from polity_cli.core.transport.own_tag import OwnTag
+from polity_cli.core.transport.serf_queries import VOTER_TAG, leave_no_lock_file
+from polity_cli.core.transport.served_serf import ServedSerf, check_same_serf
+from polity_cli.core.transport.subscription import subscribe
+from polity_cli.core.voter.departures import Departures, query_name
+from polity_cli.core.voter.events import Voter
+from polity_cli.core.voter.heartbeats import HeartbeatVoter
+from polity_cli.core.voter.identity import Identity
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.voter.schema import DiskFull
 from polity_cli.errors import LedgerError, PolityError, SerfError, SerfTimeout, SerfUnreachable
-from polity_cli.membership.bootstrapper import Bootstrapper
-from polity_cli.membership.group_rescue.follower import RescueFollower
-from polity_cli.membership.leave_record import LeaveRecord
-from polity_cli.membership.log_copier import LogCopier
-from polity_cli.membership.maintainer import MembershipMaintainer
-from polity_cli.membership.member_watch import MemberChanges, MemberWatch
-from polity_cli.membership.record_follower import RecordFollower
-from polity_cli.membership.tag_keeper import TagKeeper
-from polity_cli.membership.voter_tags import VoterTags
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.handlers import FILTER_ADVICE, describe_unfiltered
@@ -61,24 +79,6 @@ from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import SERVICE_STOP_SIGNALS, handle_stop_signals, on_stop_signal
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.agent_lock import AgentLock
-from polity_cli.transport.announcements import asks_for_events, decode_announcement, is_epoch_notice
-from polity_cli.transport.departures import departure_topics
-from polity_cli.transport.direct import own_agent_unavailable
-from polity_cli.transport.endpoint import Endpoint
-from polity_cli.transport.exchange.host import ReportHandler
-from polity_cli.transport.exchange.keyring import KeyWatch
-from polity_cli.transport.exchange.server import Exchange
-from polity_cli.transport.own_tag import OwnTag
-from polity_cli.transport.serf_queries import VOTER_TAG, leave_no_lock_file
-from polity_cli.transport.served_serf import ServedSerf, check_same_serf
-from polity_cli.transport.subscription import subscribe
-from polity_cli.voter.departures import Departures, query_name
-from polity_cli.voter.events import Voter
-from polity_cli.voter.heartbeats import HeartbeatVoter
-from polity_cli.voter.identity import Identity
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.schema import DiskFull
 
 _TICK_S = 1.0
 """The agent notices a stop signal within this time."""

@@ -1,7 +1,7 @@
 """Starts the agent in the background unless the node has one, for `polity agent --detach`.
 
-The command holds the presence socket (`transport/presence.py`) from before its search for other agents, and
-the agent that it forks holds it until it exits. No other command starts an agent in that time. While
+The command holds the presence socket (`core/transport/presence.py`) from before its search for other agents,
+and the agent that it forks holds it until it exits. No other command starts an agent in that time. While
 Serf is down, the search misses an agent that has only the node's lock. The new one exits when Serf returns.
 
 The command then waits on a private connection. The agent closes it after sending _STARTED, or the error that
@@ -21,11 +21,14 @@ from typing import NamedTuple
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.log_file import keep_refreshing_log, open_log, refresh_log
 from polity_cli.agent.stop import STOP_WAIT_S, wait_for_exit
-from polity_cli.config.agent_units import AgentUnit, enabled_unit
-from polity_cli.config.paths import unwritable
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.agent_units import AgentUnit, enabled_unit
+from polity_cli.core.config.paths import unwritable
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.operations.agent_search import find_lock_holder
+from polity_cli.core.transport.agent_socket import RunningAgent
+from polity_cli.core.transport.presence import ask_presence, bind_presence, log_path, serve_presence
+from polity_cli.core.voter.schema import make_folder
 from polity_cli.errors import PolityError
-from polity_cli.operations.agent_search import find_lock_holder
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit
@@ -33,9 +36,6 @@ from polity_cli.system.shortage import shortage
 from polity_cli.system.signals import STOP_SIGNALS, wake_main_thread_on_signals
 from polity_cli.system.threads import start_thread
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.agent_socket import RunningAgent
-from polity_cli.transport.presence import ask_presence, bind_presence, log_path, serve_presence
-from polity_cli.voter.schema import make_folder
 
 _START_WAIT_S = 30.0
 """A start takes about a second. Even if it hangs, the command ends before cron runs the next one."""

@@ -4,10 +4,10 @@ import os
 from collections.abc import Iterator
 
 from polity_cli.agent.detach import DetachResult
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import node_name
-from polity_cli.config.settings import Settings, namespace_option
-from polity_cli.consensus.shell import shell_option
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name
+from polity_cli.core.config.settings import Settings, namespace_option
+from polity_cli.core.consensus.shell import shell_option
 from polity_cli.errors import SerfError
 
 _SERF_LIMIT_S = 3.0

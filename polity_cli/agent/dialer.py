@@ -1,7 +1,7 @@
 """Connects all parts of the agent to one snapshot of Serf's members."""
 
-from polity_cli.client.connect import Dialer, open_client
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.connect import Dialer, open_client
+from polity_cli.core.config.settings import Settings
 from polity_cli.serf.member_snapshot import SnapshotClient
 
 

@@ -8,14 +8,14 @@ from collections.abc import Callable, MutableMapping
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
-from polity_cli.client.client import Client
-from polity_cli.config.settings import Settings
-from polity_cli.membership.voter_tags import VoterTags
+from polity_cli.core.client.client import Client
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.membership.voter_tags import VoterTags
+from polity_cli.core.transport.exchange.host import ReportHandler, RunFileProvider
+from polity_cli.core.transport.questions import Topic
+from polity_cli.core.wire.affiliation import Affiliation
 from polity_cli.serf.types import Event
 from polity_cli.system.stop import Stop
-from polity_cli.transport.exchange.host import ReportHandler, RunFileProvider
-from polity_cli.transport.questions import Topic
-from polity_cli.wire.affiliation import Affiliation
 
 JOIN_TIMEOUT_S = 1.0
 """How long to wait for a thread. It exits within milliseconds, unless it is blocked on a hung Serf agent."""

@@ -1,16 +1,16 @@
 """Reports this node's jobs, and serves their output. A node without jobs never loads their code."""
 
-from polity_cli.config.settings import Settings
-from polity_cli.jobs.names import OUTPUT_TOPIC, installed_names
-from polity_cli.transport.questions import Body, Topic
-from polity_cli.wire.report import WorkReport
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.transport.questions import Body, Topic
+from polity_cli.core.wire.report import WorkReport
+from polity_cli.services.jobs.names import OUTPUT_TOPIC, installed_names
 
 
 def job_reports(settings: Settings) -> list[WorkReport]:
     """Report the jobs that were set up with `polity job add`."""
     if not installed_names():
         return []
-    from polity_cli.jobs.inventory import added_jobs  # noqa: PLC0415 - takes memory
+    from polity_cli.services.jobs.inventory import added_jobs  # noqa: PLC0415 - takes memory
 
     return added_jobs(settings)
 
@@ -19,7 +19,7 @@ def output_topics(settings: Settings) -> dict[str, Topic]:
     """Return the topic through which the agent serves job output."""
 
     def answer(question: Body) -> Body:
-        from polity_cli.jobs import output  # noqa: PLC0415 - takes memory
+        from polity_cli.services.jobs import output  # noqa: PLC0415 - takes memory
 
         return output.read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
 

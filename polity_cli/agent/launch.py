@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from polity_cli.config.settings import Settings
-from polity_cli.transport.presence import bind_presence, serve_presence
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.transport.presence import bind_presence, serve_presence
 
 
 class AgentLaunch:

@@ -4,14 +4,14 @@ import os
 from contextlib import suppress
 
 from polity_cli.agent.stop import identify_agent
-from polity_cli.client.client import Client
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.client import Client
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.system import reload_socket
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.agent_socket import RunningAgent
 
 
 def reload_agent(settings: Settings) -> RunningAgent:

@@ -1,6 +1,6 @@
 """Warns about likely mistakes in a node's setup, with which the agent can still run."""
 
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.settings import Settings
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.system.log import logger

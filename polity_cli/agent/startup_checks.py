@@ -1,11 +1,11 @@
 """Checks that must pass before the agent votes."""
 
-from polity_cli.client.local import node_name
+from polity_cli.core.client.local import node_name
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import LedgerError, SerfUnreachable
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.process import bound_host
 from polity_cli.system.interfaces import is_local
-from polity_cli.voter.ledger import Ledger
 
 
 def check_address(serf: SerfClient, rpc_addr: str) -> None:

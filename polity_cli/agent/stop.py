@@ -5,17 +5,17 @@ import signal
 from contextlib import suppress
 from pathlib import Path
 
-from polity_cli.config.agent_units import enabled_unit
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.agent_units import enabled_unit
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.operations.agent_search import find_running_agent
+from polity_cli.core.transport.agent_socket import RunningAgent
+from polity_cli.core.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.errors import Unfit
-from polity_cli.operations.agent_search import find_running_agent
 from polity_cli.serf.process import user_of
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.processes import is_running
 from polity_cli.system.sudo import sudo_for
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.agent_socket import RunningAgent
-from polity_cli.transport.subscription import DISCONNECT_TIMEOUT_S
 
 STOP_WAIT_S = 2 * DISCONNECT_TIMEOUT_S
 """How long to wait for an agent that is stopping. Disconnecting from Serf is its longest step."""

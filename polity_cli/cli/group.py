@@ -7,7 +7,7 @@ import click
 
 from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
-from polity_cli.consensus.shell import shell_line
+from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadInput
 from polity_cli.system.manual import manual_page
 from polity_cli.system.programs import own_program

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import click
 
-from polity_cli.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
+from polity_cli.core.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
 from polity_cli.errors import BadInput
 
 _COMMAND_HINTS = {

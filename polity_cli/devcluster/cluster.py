@@ -10,6 +10,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar
 
+from polity_cli.core.transport.port import GOSSIP_TICK_S
 from polity_cli.devcluster.children import Children
 from polity_cli.devcluster.loopback import MAX_NODES, LoopbackNetwork, claim_network
 from polity_cli.devcluster.node import DevNode, PortTaken
@@ -18,7 +19,6 @@ from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic, shuffled, sleep, uniform
-from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
 

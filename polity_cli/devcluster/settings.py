@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal
 
-from polity_cli.config.serf_handler import hook_path
+from polity_cli.core.config.serf_handler import hook_path
 from polity_cli.errors import Unfit
 
 Voters = Literal["hook", "agent", "none", "non-voter"]

@@ -3,15 +3,15 @@
 import os
 from collections.abc import Iterator
 
-from polity_cli.client.session import Session
-from polity_cli.config.agent_units import enabled_unit
-from polity_cli.config.settings import Settings, namespace_option
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.agent_units import enabled_unit
+from polity_cli.core.config.settings import Settings, namespace_option
+from polity_cli.core.operations.agent_search import find_running_agent
+from polity_cli.core.transport.presence import log_path
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.finding import OK, WARN, Finding
-from polity_cli.operations.agent_search import find_running_agent
 from polity_cli.serf.listener import account_name
 from polity_cli.system import systemd
-from polity_cli.transport.presence import log_path
 
 
 def check_agent_process(settings: Settings, *, is_disk_hung: bool) -> Iterator[Finding]:

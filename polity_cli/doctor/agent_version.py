@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator
 
-from polity_cli.client.session import Session
+from polity_cli.core.client.session import Session
+from polity_cli.core.operations.reports import read_reports
 from polity_cli.doctor.finding import WARN, Finding
-from polity_cli.operations.reports import read_reports
 from polity_cli.version import __version__
 
 

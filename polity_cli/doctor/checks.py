@@ -6,13 +6,19 @@ A check is skipped if it needs something that an earlier check found missing.
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 
-from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import known_roles, node_name, tenure_in, voter_nodes
-from polity_cli.client.session import Session
-from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
-from polity_cli.config.voter_tag import tag_obstacle
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import known_roles, node_name, tenure_in, voter_nodes
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
+from polity_cli.core.config.voter_tag import tag_obstacle
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.membership.unused_ledgers import find_unused_ledgers
+from polity_cli.core.operations.bootstrap import known_record
+from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.core.transport.served_serf import OtherSerfCluster, check_same_serf
+from polity_cli.core.voter.identity import Identity
+from polity_cli.core.voter.ledger import ledger_path
 from polity_cli.doctor.address import check_address, configured_address, join_command, running_address
 from polity_cli.doctor.agent_process import check_agent_process, other_agent_user
 from polity_cli.doctor.agent_version import check_agent_version
@@ -40,17 +46,11 @@ from polity_cli.doctor.tables import check_roles, check_tables, check_voters_tab
 from polity_cli.doctor.units import check_units
 from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
-from polity_cli.membership.unused_ledgers import find_unused_ledgers
-from polity_cli.operations.bootstrap import known_record
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.system.disks import HUNG_S, hung_disk
-from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.transport.served_serf import OtherSerfCluster, check_same_serf
-from polity_cli.voter.identity import Identity
-from polity_cli.voter.ledger import ledger_path
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:

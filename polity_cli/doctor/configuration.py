@@ -4,14 +4,14 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from polity_cli.client.session import Session
-from polity_cli.config.environment import SYSTEM_CONFIG
-from polity_cli.config.hidden_file import find_hidden_file
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.environment import SYSTEM_CONFIG
+from polity_cli.core.config.hidden_file import find_hidden_file
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.operations.agent_search import find_running_agent
+from polity_cli.core.operations.reports import read_reports
 from polity_cli.doctor.agent_process import how_to_reload
 from polity_cli.doctor.finding import WARN, Finding
-from polity_cli.operations.agent_search import find_running_agent
-from polity_cli.operations.reports import read_reports
 from polity_cli.system.processes import predates
 
 

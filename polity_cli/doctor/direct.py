@@ -8,32 +8,32 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
 from math import ceil
 
-from polity_cli.client.local import find_agent
-from polity_cli.config.agent_units import enabled_unit
-from polity_cli.config.settings import Settings, namespace_option
-from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.messages import Fetch
-from polity_cli.consensus.places import is_place
+from polity_cli.core.client.local import find_agent
+from polity_cli.core.config.agent_units import enabled_unit
+from polity_cli.core.config.settings import Settings, namespace_option
+from polity_cli.core.consensus.ballot import ID_BYTES
+from polity_cli.core.consensus.messages import Fetch
+from polity_cli.core.consensus.places import is_place
+from polity_cli.core.transport.agent_link import NOTICE, AgentLink, ask_and_listen
+from polity_cli.core.transport.agent_lock import why_not_serving
+from polity_cli.core.transport.endpoint import Endpoint, tag_name
+from polity_cli.core.transport.exchange.connection import PEER_ERRORS, connect_to_peer
+from polity_cli.core.transport.exchange.directory import ASK_STATUS
+from polity_cli.core.transport.exchange.tls import client_context
+from polity_cli.core.transport.port import ANSWER_S, GOSSIP_TICK_S
+from polity_cli.core.transport.serf_queries import VOTER_TAG
+from polity_cli.core.wire import codec
 from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.errors import LedgerError
-from polity_cli.run.spec import Bounds
+from polity_cli.roles.run.spec import Bounds
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.process import ALL_ADDRESSES, bound_host
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import Deadline, random_bytes, sleep
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.agent_link import NOTICE, AgentLink, ask_and_listen
-from polity_cli.transport.agent_lock import why_not_serving
-from polity_cli.transport.endpoint import Endpoint, tag_name
-from polity_cli.transport.exchange.connection import PEER_ERRORS, connect_to_peer
-from polity_cli.transport.exchange.directory import ASK_STATUS
-from polity_cli.transport.exchange.tls import client_context
-from polity_cli.transport.port import ANSWER_S, GOSSIP_TICK_S
-from polity_cli.transport.serf_queries import VOTER_TAG
-from polity_cli.wire import codec
 
 _SERF_QUERIES_PER_S = 20
 """Each Serf agent gossips 15 packets a second, of 5 queries each, and sends every query 4 times."""

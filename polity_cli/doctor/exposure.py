@@ -10,11 +10,11 @@ from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.transport.endpoint import tag_name
 from polity_cli.doctor.finding import WARN, Finding
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import SerfConfig
-from polity_cli.transport.endpoint import tag_name
 
 
 def check_encryption(settings: Settings, serf: SerfClient, address: str) -> Iterator[Finding]:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from polity_cli.consensus.rollback import rollback_problem
+from polity_cli.core.consensus.rollback import rollback_problem
 
 OK = "ok"
 WARN = "warn"

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
-from polity_cli.client.session import Session
+from polity_cli.core.client.session import Session
+from polity_cli.core.operations import own_voter
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
-from polity_cli.operations import own_voter
-from polity_cli.status.kinds import ProblemKind
-from polity_cli.status.survey import StatusSurvey
+from polity_cli.monitoring.status.kinds import ProblemKind
+from polity_cli.monitoring.status.survey import StatusSurvey
 from polity_cli.system.clock import Deadline
 
 _TIMEOUT_S = 10.0

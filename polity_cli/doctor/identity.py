@@ -9,12 +9,12 @@ import os
 import socket
 import sys
 
-from polity_cli.config.settings import Settings, load
+from polity_cli.core.config.settings import Settings, load
+from polity_cli.core.voter.identity import Identity
 from polity_cli.doctor.address import configured_address, join_command
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.serf.config import SerfConfig, read_serf_config
 from polity_cli.system.interfaces import is_local
-from polity_cli.voter.identity import Identity
 
 
 def identity_of(settings: Settings, config: SerfConfig) -> Identity:

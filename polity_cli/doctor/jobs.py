@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.inventory import problems_of
-from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.inventory import problems_of
+from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
 from polity_cli.system.clock import time
 from polity_cli.system.unit_files import read

@@ -8,17 +8,24 @@ import os
 from collections.abc import Iterator, Mapping
 from contextlib import closing, suppress
 
-from polity_cli.client.local import find_agent
-from polity_cli.config.paths import is_in_use
-from polity_cli.config.serf_handler import hook_path, state_dir_obstacle
-from polity_cli.config.settings import Settings, namespace_option
-from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
+from polity_cli.core.client.local import find_agent
+from polity_cli.core.config.paths import is_in_use
+from polity_cli.core.config.serf_handler import hook_path, state_dir_obstacle
+from polity_cli.core.config.settings import Settings, namespace_option
+from polity_cli.core.consensus.ballot import ID_BYTES
+from polity_cli.core.consensus.messages import NO_POLITY, ROLLED_BACK, Fetch, Page, Refusal
+from polity_cli.core.membership.rescue import reports_on
+from polity_cli.core.transport.agent_link import NOTICE, AgentLink, ask_and_listen
+from polity_cli.core.transport.port import ANSWER_S
+from polity_cli.core.transport.serf_queries import RELAY_FACTOR
+from polity_cli.core.transport.spares import auto_tag
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.voter.ledger_files import ledgers_in
+from polity_cli.core.wire import codec
 from polity_cli.doctor.agent_process import where_agent_logs
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.errors import LedgerError
-from polity_cli.membership.rescue import reports_on
-from polity_cli.reports.inspector import report_on_space
+from polity_cli.monitoring.reports.inspector import report_on_space
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.handlers import has_hook, parse_handlers
@@ -27,13 +34,6 @@ from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import Deadline, monotonic, random_bytes
 from polity_cli.system.disks import file_system, is_on_network
 from polity_cli.system.waits import waiting_for
-from polity_cli.transport.agent_link import NOTICE, AgentLink, ask_and_listen
-from polity_cli.transport.port import ANSWER_S
-from polity_cli.transport.serf_queries import RELAY_FACTOR
-from polity_cli.transport.spares import auto_tag
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.voter.ledger_files import ledgers_in
-from polity_cli.wire import codec
 
 _BUSY_TIMEOUT_S = 8.0
 """The time limit if a voter should answer. It may be slow: Serf runs its event handlers one by one."""

@@ -3,14 +3,14 @@
 import os
 from collections.abc import Iterator
 
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.operations.reports import read_reports
 from polity_cli.doctor.agent_process import how_to_reload, how_to_start
 from polity_cli.doctor.finding import OK, WARN, Finding
-from polity_cli.notify import peers
-from polity_cli.notify.channel import read_url
-from polity_cli.operations.reports import read_reports
-from polity_cli.watch.sinks import DeliveryFailed
+from polity_cli.monitoring.notify import peers
+from polity_cli.monitoring.notify.channel import read_url
+from polity_cli.roles.watch.sinks import DeliveryFailed
 
 _CONFIGURE_VOTERS_HINT = (
     "add the same [notify] table to polity.toml on every voter, and reload `polity agent` there; "

@@ -4,16 +4,16 @@ import json
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
-from polity_cli.client.explain import shell_word
-from polity_cli.config.paths import file_of
-from polity_cli.config.settings import ReconcileSettings, Settings, namespace_option
-from polity_cli.consensus.names import composed, invisible_in
+from polity_cli.core.client.explain import shell_word
+from polity_cli.core.config.paths import file_of
+from polity_cli.core.config.settings import ReconcileSettings, Settings, namespace_option
+from polity_cli.core.consensus.names import composed, invisible_in
+from polity_cli.core.membership.policy import REPLACE_AFTER_S
+from polity_cli.core.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.membership.policy import REPLACE_AFTER_S
+from polity_cli.roles.watch.webhook import read_secrets
 from polity_cli.system.locks import is_locked
-from polity_cli.voter.serf_handlers import WITHOUT_ROLES
-from polity_cli.watch.webhook import read_secrets
 
 
 def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> Iterator[Finding]:

@@ -2,17 +2,17 @@
 
 from collections.abc import Iterator
 
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.wire.managed_services import Effect
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
+from polity_cli.services.units.dropins import inspection, neighbours
+from polity_cli.services.units.managed_service import ManagedService
+from polity_cli.services.units.setup.pause_risk import advice_on_pauses
+from polity_cli.services.units.setup.supervisor_state import state_of
+from polity_cli.services.units.supervisor.record import Mode
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
-from polity_cli.units.dropins import inspection, neighbours
-from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.setup.pause_risk import advice_on_pauses
-from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.units.supervisor.record import Mode
-from polity_cli.wire.managed_services import Effect
 
 _WAIT_LIMIT_S = 5.0
 """How long to wait for a supervisor's state.

@@ -2,29 +2,29 @@
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from polity_cli.client.former_ledgers import renamed_host_error
-from polity_cli.client.session import Session
-from polity_cli.client.setup_hints import missing_voters_hint
-from polity_cli.client.sightings import is_quorum_heard
-from polity_cli.client.stale_nodes import describe_stale, in_other_clusters
-from polity_cli.consensus.ledger_advice import REPLACE_LEDGER
-from polity_cli.consensus.messages import NO_POLITY, Page
-from polity_cli.consensus.shell import shell_word
-from polity_cli.consensus.voter_list import VoterList
+from polity_cli.core.client.former_ledgers import renamed_host_error
+from polity_cli.core.client.session import Session
+from polity_cli.core.client.setup_hints import missing_voters_hint
+from polity_cli.core.client.sightings import is_quorum_heard
+from polity_cli.core.client.stale_nodes import describe_stale, in_other_clusters
+from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
+from polity_cli.core.consensus.messages import NO_POLITY, Page
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.membership.auto_bootstrap import second_cluster_error
+from polity_cli.core.membership.bootstrap import blocked_bootstrap, bootstrap_error, too_many_voters_error
+from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
+from polity_cli.core.operations.existing_cluster import find_existing_cluster
+from polity_cli.core.operations.reports import read_reports
+from polity_cli.core.operations.voter_list import ask_for_voter_list, cluster_conflict, roll_call
+from polity_cli.core.transport.port import Node
+from polity_cli.core.transport.spares import spares_in
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding, rollback
 from polity_cli.doctor.zones import check_zones
 from polity_cli.errors import NoQuorum, PolityError
-from polity_cli.membership.auto_bootstrap import second_cluster_error
-from polity_cli.membership.bootstrap import blocked_bootstrap, bootstrap_error, too_many_voters_error
-from polity_cli.membership.fault_tolerance import fault_tolerance_hint
-from polity_cli.operations.existing_cluster import find_existing_cluster
-from polity_cli.operations.reports import read_reports
-from polity_cli.operations.voter_list import ask_for_voter_list, cluster_conflict, roll_call
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
-from polity_cli.transport.port import Node
-from polity_cli.transport.spares import spares_in
 
 # The answer of each node's voter, by the node's name.
 Present = dict[str, Page]

@@ -2,13 +2,13 @@
 
 from collections.abc import Collection, Iterator
 
-from polity_cli.consensus.voter_list import VoterSet
+from polity_cli.core.consensus.voter_list import VoterSet
+from polity_cli.core.membership.placement import VoterPlacement, positions_of
+from polity_cli.core.membership.policy import nodes_of
+from polity_cli.core.transport.port import Node
 from polity_cli.doctor.finding import OK, WARN, Finding
-from polity_cli.membership.placement import VoterPlacement, positions_of
-from polity_cli.membership.policy import nodes_of
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.manual import manual_page
-from polity_cli.transport.port import Node
 
 
 def check_zones(voters: VoterSet, members: Collection[Node], answering: Collection[str]) -> Iterator[Finding]:

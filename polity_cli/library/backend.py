@@ -6,20 +6,20 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import NamedTuple
 
-from polity_cli.client.client import Client
-from polity_cli.client.session import Session
-from polity_cli.config import environment, settings
-from polity_cli.consensus.operation import Outcome
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import Session
+from polity_cli.core.config import environment, settings
+from polity_cli.core.consensus.operation import Outcome
+from polity_cli.core.operations import uses
 from polity_cli.library.hold import Hold
 from polity_cli.library.voting import start_voting
-from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.maintenance.transfer_target import STANDBY_WAIT_S
-from polity_cli.operations import uses
-from polity_cli.run.spec import RunSpec
+from polity_cli.monitoring.status.status import Status
+from polity_cli.monitoring.status.work import Work
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Event
-from polity_cli.status.status import Status
-from polity_cli.status.work import Work
+from polity_cli.services.maintenance.pin_checks import unless_pinned
+from polity_cli.services.maintenance.transfer_target import STANDBY_WAIT_S
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 

@@ -5,12 +5,12 @@ from collections.abc import Generator
 from concurrent.futures import Future
 from typing import Any
 
-from polity_cli.client.session import Session
-from polity_cli.consensus.operation import Outcome
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.election.request import ElectionRequest
-from polity_cli.election.steps import run_election
-from polity_cli.election.take_over import TakeOver
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.operation import Outcome
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.election.steps import run_election
+from polity_cli.core.election.take_over import TakeOver
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork

@@ -1,4 +1,5 @@
-"""Implements `Hold`, a distributed lock that follows the same steps as `polity run` (`run/lifecycle.py`).
+"""Implements `Hold`, a distributed lock that follows the same steps as `polity run`
+(`roles/run/lifecycle.py`).
 
 A signal handler can raise an exception between any two instructions of the caller's thread. The role is
 therefore acquired and released in separate threads, and the caller only waits for them.
@@ -19,9 +20,12 @@ from math import inf
 from types import TracebackType
 from typing import Self, TypeVar
 
-from polity_cli.client.client import Client
-from polity_cli.client.session import Session
-from polity_cli.consensus.names import composed
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.operations.holder_notes import given_reason
+from polity_cli.core.operations.library_errors import library_errors
+from polity_cli.core.wire.report import Phase
 from polity_cli.errors import (
     BadInput,
     Busy,
@@ -33,16 +37,14 @@ from polity_cli.errors import (
 from polity_cli.library.decorator import F, decorate
 from polity_cli.library.validity import OuterBlocks, Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
-from polity_cli.operations.holder_notes import given_reason
-from polity_cli.operations.library_errors import library_errors
-from polity_cli.run.frontend import Frontend
-from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import HolderOrder
-from polity_cli.run.holding.confirmer import Confirmer
-from polity_cli.run.lifecycle import Run
-from polity_cli.run.spec import BlockSpec, RunSpec
-from polity_cli.run.stages import Confirmed
-from polity_cli.run.work import Ended, RunWork
+from polity_cli.roles.run.frontend import Frontend
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.holder import HolderOrder
+from polity_cli.roles.run.holding.confirmer import Confirmer
+from polity_cli.roles.run.lifecycle import Run
+from polity_cli.roles.run.spec import BlockSpec, RunSpec
+from polity_cli.roles.run.stages import Confirmed
+from polity_cli.roles.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
 from polity_cli.system.callers import Callers
@@ -52,7 +54,6 @@ from polity_cli.system.log import logger
 from polity_cli.system.loop import wait_for_stop
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, start_thread_atomically
-from polity_cli.wire.report import Phase
 
 T = TypeVar("T")
 

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import BadConfiguration, PolityError
-from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import Holder, HolderOrder
-from polity_cli.run.stages import Confirmed
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.holder import Holder, HolderOrder
+from polity_cli.roles.run.stages import Confirmed
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.stop import Stop

@@ -8,12 +8,16 @@ from functools import cache, partial
 from itertools import takewhile
 from typing import Any, cast
 
-from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import node_name
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name
+from polity_cli.core.transport.own_tag import OwnTag
+from polity_cli.core.transport.subscription import subscribe
+from polity_cli.core.voter.events import Voter
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.errors import PolityError, SerfProtocolError, SerfTimeout, SerfUnreachable
 from polity_cli.hints import library_text
-from polity_cli.run.run_locks import remove_unused
+from polity_cli.roles.run.run_locks import remove_unused
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.follow import Change
 from polity_cli.serf.streams import Stream
@@ -22,10 +26,6 @@ from polity_cli.system.clock import monotonic
 from polity_cli.system.forks import no_fork
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-from polity_cli.transport.own_tag import OwnTag
-from polity_cli.transport.subscription import subscribe
-from polity_cli.voter.events import Voter
-from polity_cli.voter.ledger import Ledger, ledger_path
 
 _TICK_S = 0.25
 """How often the voter checks for `close` while the caller's stream is idle. Only the caller may stop it."""

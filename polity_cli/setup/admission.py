@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.errors import BadInput, NotFounded, TwoPolities
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
@@ -12,7 +13,6 @@ from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system.interfaces import is_local
-from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
 
 
 class JoinAdmission(NamedTuple):

@@ -6,15 +6,15 @@ import socket
 import tempfile
 from contextlib import suppress
 
-from polity_cli.client.connect import is_agent_up
-from polity_cli.config.paths import escaped
+from polity_cli.core.client.connect import is_agent_up
+from polity_cli.core.config.paths import escaped
+from polity_cli.core.voter import identity
 from polity_cli.doctor.address import configured_address
 from polity_cli.doctor.identity import has_lost_address, identity_of, suspected_clone_error
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.setup.machine import LocalMachine, Original
 from polity_cli.system.disks import is_on_network
 from polity_cli.system.files import make_private_folder
-from polity_cli.voter import identity
 
 
 def check_identity(machine: LocalMachine, name: str | None) -> None:

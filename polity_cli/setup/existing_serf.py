@@ -6,9 +6,9 @@ If they overlooked it, they would create the key and the files of a second clust
 import os
 from typing import NamedTuple
 
-from polity_cli.config.environment import variable
-from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings, load
-from polity_cli.consensus.shell import shell_line
+from polity_cli.core.config.environment import variable
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, load
+from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration, SerfUnreachable
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.connection import parse_address

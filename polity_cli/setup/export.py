@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from polity_cli.jobs.definition import options_in
-from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.units.managed_service import ManagedService, SupervisorCommand
+from polity_cli.services.jobs.definition import options_in
+from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 
 _SCRIPT_START = """\
 #!/bin/sh

@@ -13,9 +13,12 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from polity_cli.config.file import read_text
-from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
-from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
+from polity_cli.core.config.file import read_text
+from polity_cli.core.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings
+from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
+from polity_cli.core.transport.spares import auto_tag
+from polity_cli.core.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.setup.addresses import GossipAddress
@@ -23,9 +26,6 @@ from polity_cli.setup.admission import current_keys
 from polity_cli.setup.keys import configured_keys, stored_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup
-from polity_cli.transport.serf_queries import VOTER_TAG, expect_tag
-from polity_cli.transport.spares import auto_tag
-from polity_cli.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 
 _INITIAL_SERF_SETTINGS = {
     # With Serf's defaults, nodes that start together or were partitioned take half a minute to connect.

@@ -6,12 +6,12 @@ from collections.abc import Collection
 from contextlib import closing
 from typing import NamedTuple
 
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import entered_record, node_name
-from polity_cli.config.environment import SYSTEM_CONFIG
-from polity_cli.config.file import read_config
-from polity_cli.config.settings import Settings, load
-from polity_cli.consensus.voter_list import VoterList
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import entered_record, node_name
+from polity_cli.core.config.environment import SYSTEM_CONFIG
+from polity_cli.core.config.file import read_config
+from polity_cli.core.config.settings import Settings, load
+from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted

@@ -4,7 +4,9 @@ import socket
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.core.transport.serf_queries import VOTER_TAG
+from polity_cli.core.voter.serf_handlers import is_hook_handler
 from polity_cli.doctor.address import configured_address
 from polity_cli.errors import BadInput
 from polity_cli.serf.process import ALL_ADDRESSES
@@ -13,8 +15,6 @@ from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.clone import check_identity
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system.interfaces import is_local, own_addresses
-from polity_cli.transport.serf_queries import VOTER_TAG
-from polity_cli.voter.serf_handlers import is_hook_handler
 
 
 class SetupRequest(NamedTuple):

@@ -10,18 +10,18 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from glob import glob
 
-from polity_cli.config.environment import config_path
-from polity_cli.config.file import read_config
-from polity_cli.config.settings import DEFAULT_RPC_ADDR
+from polity_cli.core.config.environment import config_path
+from polity_cli.core.config.file import read_config
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.jobs.definition import LOCATION, JobDefinition
-from polity_cli.jobs.unit_files import JobUnits, path_of
 from polity_cli.serf.config import read_serf_config
+from polity_cli.services.jobs.definition import LOCATION, JobDefinition
+from polity_cli.services.jobs.unit_files import JobUnits, path_of
+from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.setup.export import AddCommand
 from polity_cli.system import systemd
 from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
-from polity_cli.units.managed_service import ManagedService, SupervisorCommand
 
 _NODE_SPECIFIC_OPTIONS = (*LOCATION, "interface")
 _PACKAGE_DIRECTORIES = ("/lib/", "/usr/lib/")

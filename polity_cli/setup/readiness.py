@@ -4,11 +4,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.client.client import open_session
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.voter_change import MOST_VOTERS
+from polity_cli.core.client.client import open_session
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.voter_change import MOST_VOTERS
+from polity_cli.core.membership import bootstrap, voters
+from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join
+from polity_cli.core.membership.voters import VoterListStatus
+from polity_cli.core.transport.port import GOSSIP_TICK_S
 from polity_cli.doctor.direct import check_direct
 from polity_cli.doctor.finding import FAIL, OK
 from polity_cli.doctor.node import check_voter
@@ -24,16 +28,12 @@ from polity_cli.errors import (
     SerfUnreachable,
     Unfit,
 )
-from polity_cli.membership import bootstrap, voters
-from polity_cli.membership.auto_bootstrap import bootstrap_or_join
-from polity_cli.membership.voters import VoterListStatus
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Ack
 from polity_cli.setup.addresses import parse
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.scout import join_error
 from polity_cli.system.clock import Deadline, sleep
-from polity_cli.transport.port import GOSSIP_TICK_S
 
 T = TypeVar("T")
 

@@ -10,18 +10,18 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from polity_cli.client.client import open_session
-from polity_cli.client.connect import is_agent_up
+from polity_cli.core.client.client import open_session
+from polity_cli.core.client.connect import is_agent_up
+from polity_cli.core.operations.reports import read_reports
+from polity_cli.core.voter.identity import Identity
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import PolityError, Unfit
-from polity_cli.operations.reports import read_reports
 from polity_cli.serf.config import COMMAND_LINE
 from polity_cli.serf.listener import account_name
 from polity_cli.setup.files import NewFile, SetupChanges, is_public
 from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, processes, systemd, unit_files
-from polity_cli.voter.identity import Identity
 
 Command = tuple[str, ...]
 """The arguments of `systemctl`."""

@@ -3,6 +3,7 @@
 import re
 from contextlib import suppress
 
+from polity_cli.core.transport.endpoint import tag_name
 from polity_cli.errors import SerfRequestError
 from polity_cli.serf.client import SerfClient
 from polity_cli.setup.addresses import GossipAddress
@@ -14,7 +15,6 @@ from polity_cli.setup.readiness import BootstrapProgress, NodeReadiness
 from polity_cli.setup.scout import scout_name
 from polity_cli.setup.services import Steps
 from polity_cli.system.systemd import systemctl
-from polity_cli.transport.endpoint import tag_name
 
 _LOG_S = 0.5
 """Serf sends its recent log immediately, so a pause of this length marks the end of it."""

@@ -1,6 +1,6 @@
 """Writes files atomically and durably, so that they survive `kill -9` and power loss once a call returns.
 
-Ledgers are written by SQLite instead; see `voter/database.py`.
+Ledgers are written by SQLite instead; see `core/voter/database.py`.
 """
 
 import os

@@ -7,7 +7,7 @@ shell shows its prompt only once its child has stopped. On a terminal, `polity r
 
 The *proxy* is the process that the user started. It relays signals to the runner, and ends as the runner
 does. If it is killed, the kernel kills the runner. Both stay in the caller's process group, but the runner
-ignores Ctrl-Z while the command runs (`run/holding/runner.py`).
+ignores Ctrl-Z while the command runs (`roles/run/holding/runner.py`).
 """
 
 import mmap

@@ -4,25 +4,25 @@ from collections.abc import Callable
 from math import inf
 from typing import Any, Self, cast
 
-from polity_cli.client.explain import error_of, paused, slot_taken
-from polity_cli.consensus.names import composed
-from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.uses import RoleUse
+from polity_cli.core.client.explain import error_of, paused, slot_taken
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.operation import Purpose, Verdict
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.uses import RoleUse
+from polity_cli.core.operations.drains import check_unreserved, drained, seems_drained
+from polity_cli.core.operations.holder_notes import add_holder_note
+from polity_cli.core.operations.library_errors import library_errors
+from polity_cli.core.operations.seats import Seat, Seating, all_held, seat_name
 from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
 from polity_cli.library.hold import Hold
-from polity_cli.operations.drains import check_unreserved, drained, seems_drained
-from polity_cli.operations.holder_notes import add_holder_note
-from polity_cli.operations.library_errors import library_errors
-from polity_cli.operations.seats import Seat, Seating, all_held, seat_name
-from polity_cli.run.conflicts import already_running_error
-from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holder import UNCONFIRMED
-from polity_cli.run.reasons import NOT_STARTED, RUN_STARTS
-from polity_cli.run.slots.runs import slot_paused_error
-from polity_cli.run.spec import RunSpec, slot_name
-from polity_cli.run.use import use_of
-from polity_cli.run.work import Ended
+from polity_cli.roles.run.conflicts import already_running_error
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.holder import UNCONFIRMED
+from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
+from polity_cli.roles.run.slots.runs import slot_paused_error
+from polity_cli.roles.run.spec import RunSpec, slot_name
+from polity_cli.roles.run.use import use_of
+from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 from polity_cli.testing.memory import FakeSession, FakeVoters

@@ -7,13 +7,13 @@ from typing import Self, TypeVar
 from weakref import WeakValueDictionary
 
 from polity_cli.api import Polity
-from polity_cli.client.session import Session
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.consensus.operation import Outcome, Purpose
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.consensus.operation import Outcome, Purpose
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.drains import check_undrained, check_unreserved
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, LostElection, RoleUnfilled
-from polity_cli.operations.drains import check_undrained, check_unreserved
 from polity_cli.system.clock import Deadline
 
 T = TypeVar("T")

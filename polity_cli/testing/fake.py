@@ -7,25 +7,25 @@ from typing import Any, cast
 from unittest.mock import patch
 
 from polity_cli.api import Polity, _instances
-from polity_cli.client.client import Client
-from polity_cli.client.session import Session
-from polity_cli.consensus.drain_marks import drained_in, mark_of, roles_in
-from polity_cli.consensus.operation import Outcome
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.drain_marks import drained_in, mark_of, roles_in
+from polity_cli.core.consensus.operation import Outcome
+from polity_cli.core.operations.seats import split_seat
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
 from polity_cli.library.standby import close_all
-from polity_cli.operations.seats import split_seat
-from polity_cli.run.slots.runs import slot_runs
-from polity_cli.run.spec import RunSpec
-from polity_cli.status.evaluation import evaluate
-from polity_cli.status.work import RoleFacts, SeatFacts, Work
+from polity_cli.monitoring.status.evaluation import evaluate
+from polity_cli.monitoring.status.work import RoleFacts, SeatFacts, Work
+from polity_cli.monitoring.view.reader import read_view
+from polity_cli.roles.run.slots.runs import slot_runs
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks, FakeHold
 from polity_cli.testing.cluster import Cluster, connected
 from polity_cli.testing.memory import FakeClient, FakeVoters
 from polity_cli.testing.observed import ObservingSession
-from polity_cli.view.reader import read_view
 
 
 class FakeCluster(Cluster):

@@ -1,4 +1,4 @@
-"""Implements the fake cluster's voters and client, using the real rules in `consensus/verdicts.py`."""
+"""Implements the fake cluster's voters and client, using the real rules in `core/consensus/verdicts.py`."""
 
 import threading
 from collections import defaultdict
@@ -7,26 +7,33 @@ from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any, cast
 
-from polity_cli.client.addresses import Contact
-from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.explain import error_of
-from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.client.session import TENURES, Session
-from polity_cli.config.environment import DEFAULT_NAMESPACE
-from polity_cli.config.settings import Settings
-from polity_cli.consensus import verdicts
-from polity_cli.consensus.history import HistoryEntry, entry_of
-from polity_cli.consensus.messages import Register
-from polity_cli.consensus.names import composed
-from polity_cli.consensus.operation import Order, Outcome, Proposer, Purpose, RetryTiming, Verdict
-from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.tenure import MAX_TERM, VACANT, Tenure, check_role, check_visible, usable_reason
-from polity_cli.consensus.voter_list import Enrolled, VoterList, first_record
+from polity_cli.core.client.addresses import Contact
+from polity_cli.core.client.broadcast import SystemRandomness
+from polity_cli.core.client.explain import error_of
+from polity_cli.core.client.ledger_reader import LedgerReader
+from polity_cli.core.client.session import TENURES, Session
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus import verdicts
+from polity_cli.core.consensus.history import HistoryEntry, entry_of
+from polity_cli.core.consensus.messages import Register
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.operation import Order, Outcome, Proposer, Purpose, RetryTiming, Verdict
+from polity_cli.core.consensus.quorum import QuorumPercentage
+from polity_cli.core.consensus.tenure import (
+    MAX_TERM,
+    VACANT,
+    Tenure,
+    check_role,
+    check_visible,
+    usable_reason,
+)
+from polity_cli.core.consensus.voter_list import Enrolled, VoterList, first_record
+from polity_cli.core.transport.port import Node
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, random_bytes, time
 from polity_cli.system.stop import Stop
-from polity_cli.transport.port import Node
 
 
 class FakeVoters:

@@ -8,23 +8,23 @@ from itertools import count
 from types import SimpleNamespace
 from typing import Any, cast
 
-from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.leases import Leases
-from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import ZERO
-from polity_cli.consensus.operation import RetryTiming
-from polity_cli.consensus.places import Place, RoleQueue, UnfitNote
-from polity_cli.consensus.tenure import LEASED, VACANT
-from polity_cli.consensus.uses import next_slot
-from polity_cli.consensus.voter_list import Enrolled
-from polity_cli.run.holding.known_locks import LOCK_TOPIC
-from polity_cli.run.use import is_known_lock
+from polity_cli.core.client.broadcast import SystemRandomness
+from polity_cli.core.client.leases import Leases
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.ballot import ZERO
+from polity_cli.core.consensus.operation import RetryTiming
+from polity_cli.core.consensus.places import Place, RoleQueue, UnfitNote
+from polity_cli.core.consensus.tenure import LEASED, VACANT
+from polity_cli.core.consensus.uses import next_slot
+from polity_cli.core.consensus.voter_list import Enrolled
+from polity_cli.core.transport.questions import Body
+from polity_cli.core.wire.report import STEADY_S, NodeReport, Phase, WorkReport
+from polity_cli.roles.run.holding.known_locks import LOCK_TOPIC
+from polity_cli.roles.run.use import is_known_lock
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
 from polity_cli.testing.memory import FakeSession
-from polity_cli.transport.questions import Body
-from polity_cli.wire.report import STEADY_S, NodeReport, Phase, WorkReport
 
 _LEASE_S = 10
 """Any positive time will do, because a lease in the fake lasts for as long as its block."""
@@ -119,7 +119,9 @@ def _running_leases(blocks: Blocks) -> list[m.RunningLease]:
 
 
 class _FakeBroadcaster:
-    """Answers the read-only questions that `client/` sends to all voters: roll calls, queues and lists."""
+    """Answers the read-only questions that `core/client/` sends to all voters: roll calls, queues and
+    lists.
+    """
 
     def __init__(self, blocks: Blocks) -> None:
         self.rng = SystemRandomness()

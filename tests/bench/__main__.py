@@ -19,18 +19,18 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.consensus.messages import Announce, Fetch, Register
-from polity_cli.consensus.operation import Outcome, Verdict
-from polity_cli.consensus.quorum import SimpleMajority, fast_quorum
+from polity_cli.core.client.broadcast import SystemRandomness
+from polity_cli.core.consensus.messages import Announce, Fetch, Register
+from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.consensus.quorum import SimpleMajority, fast_quorum
+from polity_cli.core.membership.bootstrap import bootstrap_cluster
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.wire import codec
 from polity_cli.devcluster import DevCluster, DevNode, wait_for
 from polity_cli.devcluster.loopback import MAX_NODES
 from polity_cli.errors import SerfTimeout
-from polity_cli.membership.bootstrap import bootstrap_cluster
 from polity_cli.serf.types import Ack
 from polity_cli.system.clock import Deadline
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.wire import codec
 from tests.bench.autoscaling import measure_swaps
 from tests.bench.changes import measure_changes
 from tests.bench.consul import measure_beside_consul
@@ -59,7 +59,7 @@ from tests.bench.status import measure_status
 from tests.bench.swap_time import measure_swap_time
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
-from tests.netns.outages import LEASE_S
+from tests.real.netns.outages import LEASE_S
 from tests.support.sessions import session_on
 
 ROLE = "bench"

@@ -10,8 +10,8 @@ from subprocess import DEVNULL
 from polity_cli.devcluster import DevCluster
 from polity_cli.devcluster.children import Children, alive
 from tests.bench.nodes import VOTERS, Fleet, await_calm, processor_s, wait
-from tests.cluster.autoscaling import CRON_LINE, OPTIONS, voters_of, wait_for_agents
-from tests.cluster.commands import NO, OK, ask_all
+from tests.real.cluster.autoscaling import CRON_LINE, OPTIONS, voters_of, wait_for_agents
+from tests.real.cluster.commands import NO, OK, ask_all
 
 _SIZES = 12, 48
 _JOIN_EVERY_S = 2

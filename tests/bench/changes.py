@@ -16,24 +16,24 @@ from statistics import median
 from tempfile import TemporaryDirectory
 
 from polity_cli import Polity
-from polity_cli.client.queries import list_holders
-from polity_cli.config.serf_handler import hook_path
-from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.operation import Verdict
-from polity_cli.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.consensus.voter_change import VoterChange
-from polity_cli.consensus.voter_list import Enrolled
+from polity_cli.core.client.queries import list_holders
+from polity_cli.core.config.serf_handler import hook_path
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.ballot import Ballot
+from polity_cli.core.consensus.operation import Verdict
+from polity_cli.core.consensus.reconfiguration_state import ReconfigurationVerdict
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.voter_change import VoterChange
+from polity_cli.core.consensus.voter_list import Enrolled
+from polity_cli.core.operations.reconfigure import change_voter_list
+from polity_cli.core.voter import handler
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.devcluster import DevCluster, wait_for
-from polity_cli.operations.reconfigure import change_voter_list
 from polity_cli.system import clock
 from polity_cli.system.clock import Deadline
-from polity_cli.voter import handler
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.wire.frames import REPLY_BYTES
-from tests.simulator.calls import elect
-from tests.simulator.cluster import Cluster, node_names
+from tests.proofs.simulator.calls import elect
+from tests.proofs.simulator.cluster import Cluster, node_names
 
 HELD = Tenure(1, "n1", b"claim--1")
 HOOK_S = 0.3

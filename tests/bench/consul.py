@@ -23,7 +23,7 @@ from tests.bench.consul_servers import consul_servers, consul_version
 from tests.bench.etcd import POLITY, compare
 from tests.bench.queue import hand_overs_s
 from tests.bench.voters import linked_voters
-from tests.cluster.waiters import Waiters
+from tests.real.cluster.waiters import Waiters
 
 _LOCK = ("consul", "lock", "-shell=false")
 """`polity run` starts no shell either."""

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from polity_cli import Polity
 from polity_cli.devcluster import DevCluster
-from tests.cluster.commands import bootstrapped
+from tests.real.cluster.commands import bootstrapped
 from tests.support.releases import LATEST, exported
 
 _BARS = {"vacant": 2.0, "held": 1.2, "lost": 1.2}

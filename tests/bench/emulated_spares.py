@@ -8,21 +8,21 @@ from contextlib import closing, suppress
 
 import msgpack
 
-from polity_cli.consensus.messages import Fetch
-from polity_cli.notify.journal import Journal
-from polity_cli.notify.notifier import PeerState
-from polity_cli.notify.peers import EVEN_IF_IDLE
-from polity_cli.notify.peers import answer as notify_answer
-from polity_cli.transport.endpoint import tag_name
-from polity_cli.transport.exchange.announcements import DELIVERED
-from polity_cli.transport.exchange.directory import ASK_STATUS
-from polity_cli.transport.exchange.limits import PortLimit
-from polity_cli.transport.exchange.link import Link
-from polity_cli.transport.exchange.path import Path
-from polity_cli.transport.exchange.peer_port import PeerPort
-from polity_cli.transport.questions import QUESTION, decode, encode
-from polity_cli.voter.handler import answer as answer_of
-from polity_cli.wire.codec import is_announcement, is_kind
+from polity_cli.core.consensus.messages import Fetch
+from polity_cli.core.transport.endpoint import tag_name
+from polity_cli.core.transport.exchange.announcements import DELIVERED
+from polity_cli.core.transport.exchange.directory import ASK_STATUS
+from polity_cli.core.transport.exchange.limits import PortLimit
+from polity_cli.core.transport.exchange.link import Link
+from polity_cli.core.transport.exchange.path import Path
+from polity_cli.core.transport.exchange.peer_port import PeerPort
+from polity_cli.core.transport.questions import QUESTION, decode, encode
+from polity_cli.core.voter.handler import answer as answer_of
+from polity_cli.core.wire.codec import is_announcement, is_kind
+from polity_cli.monitoring.notify.journal import Journal
+from polity_cli.monitoring.notify.notifier import PeerState
+from polity_cli.monitoring.notify.peers import EVEN_IF_IDLE
+from polity_cli.monitoring.notify.peers import answer as notify_answer
 
 
 class SpareLink(Link):

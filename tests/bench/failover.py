@@ -22,13 +22,13 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.election.timing import SETTLE_S
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import Voters, wait_for
-from polity_cli.election.timing import SETTLE_S
 from polity_cli.serf.client import SerfClient
-from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.netns.cluster import NetCluster, NetNode
-from tests.netns.namespace import obstacle
+from tests.real.netns.cluster import NetCluster, NetNode
+from tests.real.netns.namespace import obstacle
 
 ROLE = "primary"
 SIZE = 5

@@ -11,12 +11,12 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from polity_cli.config.direct import DEFAULT_PORT
-from polity_cli.consensus.operation import Verdict
+from polity_cli.core.config.direct import DEFAULT_PORT
+from polity_cli.core.consensus.operation import Verdict
 from polity_cli.devcluster import wait_for
 from tests.bench.ticks import moments, wait_for_moment
-from tests.netns.cluster import NetCluster
-from tests.netns.namespace import obstacle
+from tests.real.netns.cluster import NetCluster
+from tests.real.netns.namespace import obstacle
 from tests.support.sessions import session_on
 
 ALL = ("n1", "n2", "n3", "n4", "n5")

@@ -12,8 +12,8 @@ from statistics import mean
 from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
 from tests.bench.group_start import SIZES, measure_group_start
 from tests.bench.nodes import VOTERS, await_calm, fleet, wait
-from tests.cluster.commands import NO, OK
-from tests.cluster.cron_run import cron_run
+from tests.real.cluster.commands import NO, OK
+from tests.real.cluster.cron_run import cron_run
 
 DEFAULT_PART = "together"
 _README_PARTS = (DEFAULT_PART, "readme", "joins", "scale-out")

@@ -10,9 +10,9 @@ import time
 from polity_cli.devcluster import DevCluster
 from tests.bench.consul_servers import consul_agents, consul_version
 from tests.bench.nodes import VOTERS, processor_s
-from tests.cluster.autoscaling import CRON_LINE
-from tests.cluster.commands import NO, OK, ask_all
-from tests.cluster.group_start import (
+from tests.real.cluster.autoscaling import CRON_LINE
+from tests.real.cluster.commands import NO, OK, ask_all
+from tests.real.cluster.group_start import (
     CONNECTIONS_PER_NODE,
     SERF_ONLY,
     TIMEOUT_S,

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from polity_cli import Polity
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.bench.soak import resident_mb
-from tests.netns.namespace import ENV
+from tests.real.netns.namespace import ENV
 from tests.support.http_nodes import AGENT_WITH_HTTP, PORT, ask, host_of
 
 _ROLES = 500

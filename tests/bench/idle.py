@@ -16,8 +16,8 @@ from polity_cli.system.clock import DAY_S
 from polity_cli.system.processes import family
 from tests.bench.etcd import POLITY, etcd_servers
 from tests.bench.voters import linked_voters
-from tests.cluster.heartbeats import wait_for_heartbeats
-from tests.cluster.waiters import waiting
+from tests.real.cluster.heartbeats import wait_for_heartbeats
+from tests.real.cluster.waiters import waiting
 
 SERVICES = 30
 _LEASE_S = 3

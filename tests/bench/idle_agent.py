@@ -11,7 +11,7 @@ from tempfile import TemporaryDirectory
 
 from tests.bench.autoscaling import group
 from tests.bench.nodes import VOTERS, processor_s
-from tests.cluster.autoscaling import OPTIONS, voters_of
+from tests.real.cluster.autoscaling import OPTIONS, voters_of
 from tests.support.releases import LATEST, exported
 
 _SIZE = VOTERS + 2

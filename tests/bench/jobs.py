@@ -7,7 +7,7 @@ import os
 import sys
 from itertools import product
 
-from tests.cluster.bursts import elect_jobs, run_jobs, slow_cluster
+from tests.real.cluster.bursts import elect_jobs, run_jobs, slow_cluster
 
 _FEW, _MANY = 10, 30
 _ROWS = [

@@ -9,9 +9,9 @@ from tempfile import TemporaryDirectory
 
 from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
-from tests.netns.cluster import NetCluster
-from tests.netns.namespace import ENV
-from tests.netns.outages import HOSTS, POWER_CUT
+from tests.real.netns.cluster import NetCluster
+from tests.real.netns.namespace import ENV
+from tests.real.netns.outages import HOSTS, POWER_CUT
 
 _ADDRESS = "10.77.0.100"
 CONFIG = f"""

@@ -13,7 +13,7 @@ from functools import partial
 from itertools import count, pairwise
 from statistics import median
 
-from polity_cli.consensus.operation import Verdict
+from polity_cli.core.consensus.operation import Verdict
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import PolityError
 from polity_cli.system.clock import Deadline
@@ -21,8 +21,8 @@ from tests.bench.delay import round_trips_of
 from tests.bench.etcd import etcd_servers
 from tests.bench.load import etcd_pair, per_second
 from tests.bench.ticks import moments, wait_for_moment
-from tests.netns.cluster import NetCluster
-from tests.netns.namespace import obstacle
+from tests.real.netns.cluster import NetCluster
+from tests.real.netns.namespace import obstacle
 from tests.support.sessions import session_on
 
 _ROLES = (f"role-{number}" for number in count())

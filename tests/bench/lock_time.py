@@ -14,7 +14,7 @@ from pathlib import Path
 from polity_cli.devcluster import DevCluster
 from polity_cli.system.process_stat import has_name
 from polity_cli.system.processes import family
-from tests.cluster.commands import bootstrapped
+from tests.real.cluster.commands import bootstrapped
 from tests.support.releases import LATEST, ROOT, exported
 
 _NOISE = 1.03

@@ -11,14 +11,14 @@ from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from polity_cli.client.local import voter_nodes
+from polity_cli.core.client.local import voter_nodes
+from polity_cli.core.transport.endpoint import tag_name
+from polity_cli.core.voter.ledger import ledger_path
 from polity_cli.devcluster import DevCluster, wait_for
 from polity_cli.devcluster.children import Children, alive
 from polity_cli.errors import SerfError
 from polity_cli.system.processes import family, signal_all
-from polity_cli.transport.endpoint import tag_name
-from polity_cli.voter.ledger import ledger_path
-from tests.cluster.cron_run import serf_queries
+from tests.real.cluster.cron_run import serf_queries
 
 VOTERS = 5
 LIMIT_S = 180

@@ -5,7 +5,7 @@ import time
 from pathlib import Path
 
 from polity_cli.devcluster import DevCluster, wait_for
-from tests.cluster.notifying import SERVICE, Inbox, configured, leader_of
+from tests.real.cluster.notifying import SERVICE, Inbox, configured, leader_of
 from tests.support.watching import receiver
 
 _AIM_S = 15

@@ -13,11 +13,11 @@ from pathlib import Path
 from statistics import mean
 
 from polity_cli.devcluster.children import Children
-from tests.hosts import machine
-from tests.hosts.floating import steady_holder
-from tests.hosts.hosts import on_all, set_up, wait_for
-from tests.hosts.machine import Site
-from tests.netns.namespace import ENV
+from tests.real.hosts import machine
+from tests.real.hosts.floating import steady_holder
+from tests.real.hosts.hosts import on_all, set_up, wait_for
+from tests.real.hosts.machine import Site
+from tests.real.netns.namespace import ENV
 
 _SERVICES = [f"web{number}" for number in range(10)]
 _UNIT = "[Service]\nExecStartPre=sh -c 'echo %n >>/run/shared/starts'\nExecStart=sleep infinity\n"

@@ -14,8 +14,8 @@ from tempfile import TemporaryDirectory
 
 from polity_cli.devcluster import DevCluster
 from tests.bench.etcd import etcd_servers
-from tests.cluster.commands import bootstrapped
-from tests.cluster.waiters import Waiters
+from tests.real.cluster.commands import bootstrapped
+from tests.real.cluster.waiters import Waiters
 
 _TICK_S = 0.2
 _CROWD = 20

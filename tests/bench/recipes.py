@@ -11,10 +11,10 @@ from contextlib import closing
 from statistics import median
 
 from tests.bench.keepalived import keepalived
-from tests.hosts import fake_watchdog, floating, machine
-from tests.hosts.hosts import on_all, set_up, wait_for
-from tests.hosts.machine import SAMPLES, Site
-from tests.netns.outages import POWER_CUT
+from tests.real.hosts import fake_watchdog, floating, machine
+from tests.real.hosts.hosts import on_all, set_up, wait_for
+from tests.real.hosts.machine import SAMPLES, Site
+from tests.real.netns.outages import POWER_CUT
 
 _ADDRESS_AIM_S = 3.0
 _SERVICE_AIM_S = 3.5

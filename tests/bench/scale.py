@@ -10,26 +10,26 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
-from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
-from polity_cli.consensus.ballot import ID_BYTES
-from polity_cli.consensus.messages import Read
+from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
+from polity_cli.core.consensus.ballot import ID_BYTES
+from polity_cli.core.consensus.messages import Read
+from polity_cli.core.transport.endpoint import peers_of
+from polity_cli.core.transport.exchange.limits import claim_descriptors
+from polity_cli.core.transport.exchange.link import Link
+from polity_cli.core.transport.exchange.tls import client_context, shrink_read_buffers
+from polity_cli.core.transport.questions import decode, question
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.wire import codec
+from polity_cli.core.wire.report import REPORT
 from polity_cli.devcluster import DevCluster
-from polity_cli.transport.endpoint import peers_of
-from polity_cli.transport.exchange.limits import claim_descriptors
-from polity_cli.transport.exchange.link import Link
-from polity_cli.transport.exchange.tls import client_context, shrink_read_buffers
-from polity_cli.transport.questions import decode, question
-from polity_cli.voter.ledger import Ledger, ledger_path
-from polity_cli.wire import codec
-from polity_cli.wire.report import REPORT
 from tests.bench.emulated_spares import ListedSpares, SpareLink, ask
 from tests.bench.nodes import VOTERS, processor_s, resident_mb
-from tests.cluster.autoscaling import AGENT, CRON_LINE, OPTIONS, record_of, wait_for_agents
-from tests.cluster.commands import NO, OK
-from tests.cluster.cron_run import serf_queries
-from tests.cluster.group_start import wait_until_trimmed
-from tests.simulation import lost_quorum
-from tests.simulation.cron_fleet import SITUATIONS, message_budget, simulate
+from tests.proofs.simulation import lost_quorum
+from tests.proofs.simulation.cron_fleet import SITUATIONS, message_budget, simulate
+from tests.real.cluster.autoscaling import AGENT, CRON_LINE, OPTIONS, record_of, wait_for_agents
+from tests.real.cluster.commands import NO, OK
+from tests.real.cluster.cron_run import serf_queries
+from tests.real.cluster.group_start import wait_until_trimmed
 
 SPARES = 1000
 _OUTAGE_S = 60

@@ -8,8 +8,8 @@ import sys
 import time
 from tempfile import TemporaryDirectory
 
-from polity_cli.consensus.messages import Read
-from polity_cli.wire import codec
+from polity_cli.core.consensus.messages import Read
+from polity_cli.core.wire import codec
 from tests.support.releases import LATEST, ROOT, export
 
 _RELEASE = "290e780"

@@ -9,14 +9,14 @@ import time
 from statistics import median
 from unittest.mock import patch
 
-from polity_cli.client.broadcast import Broadcaster
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.places import Place
-from polity_cli.consensus.uses import Kind, RoleUse
-from polity_cli.operations import uses
-from polity_cli.run.reasons import ended_with
-from polity_cli.run.slots.cron import latest_slots
-from polity_cli.status.status import Status
+from polity_cli.core.client.broadcast import Broadcaster
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.places import Place
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.operations import uses
+from polity_cli.monitoring.status.status import Status
+from polity_cli.roles.run.reasons import ended_with
+from polity_cli.roles.run.slots.cron import latest_slots
 from polity_cli.system.clock import Deadline
 from tests.bench.nodes import LIMIT_S, fleet, wait
 from tests.support.sessions import session_on

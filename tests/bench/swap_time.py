@@ -6,15 +6,15 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from statistics import median
 
-from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.ballot import Ballot
+from polity_cli.core.consensus.tenure import MAX_TERM, Tenure
+from polity_cli.core.voter import handler
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import DevCluster
-from polity_cli.voter import handler
-from polity_cli.voter.ledger import Ledger, ledger_path
 from tests.bench.nodes import VOTERS, wait
-from tests.cluster.autoscaling import OPTIONS, voters_of, wait_for_agents
-from tests.cluster.commands import ask_in_new_process, ok
+from tests.real.cluster.autoscaling import OPTIONS, voters_of, wait_for_agents
+from tests.real.cluster.commands import ask_in_new_process, ok
 from tests.support.releases import LATEST, exported
 
 _ROLES = [f"customer {number:03}" for number in range(500)]

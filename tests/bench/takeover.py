@@ -17,8 +17,8 @@ from tempfile import TemporaryDirectory
 from polity_cli.devcluster.children import Children
 from polity_cli.system.clock import boottime_s
 from tests.bench.keepalived import keepalived
-from tests.netns.namespace import ENV, obstacle
-from tests.netns.outages import FAULTS, LEASE_S, ROLE, outage_s, service, wait_until_steady
+from tests.real.netns.namespace import ENV, obstacle
+from tests.real.netns.outages import FAULTS, LEASE_S, ROLE, outage_s, service, wait_until_steady
 
 _BEYOND_LEASE_S = 0.5
 _SPINNERS_PER_CORE = 4

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.commands import UNFIT
+from tests.real.cluster.commands import UNFIT
 from tests.support.agents import end, polity_agent
 from tests.support.clusters import ClusterFactory
 

@@ -1,4 +1,4 @@
-"""Which process `polity agent --stop` signals. `cluster/test_detach.py` has real agents."""
+"""Which process `polity agent --stop` signals. `real/cluster/test_detach.py` has real agents."""
 
 import os
 import signal
@@ -7,9 +7,9 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.agent import stop
-from polity_cli.config.settings import load
+from polity_cli.core.config.settings import load
+from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import Unfit
-from polity_cli.transport.agent_socket import RunningAgent
 
 AGENT = RunningAgent(os.getpid(), os.geteuid(), has_replied=True, log="/state/agent.log")
 

@@ -1,4 +1,4 @@
-"""What `polity agent --detach` advises. `cluster/test_detach.py` has real agents."""
+"""What `polity agent --detach` advises. `real/cluster/test_detach.py` has real agents."""
 
 import os
 
@@ -6,8 +6,8 @@ import pytest
 
 from polity_cli.agent.detach import DetachResult
 from polity_cli.agent.detach_report import describe
-from polity_cli.config.settings import load
-from polity_cli.transport.agent_socket import RunningAgent
+from polity_cli.core.config.settings import load
+from polity_cli.core.transport.agent_socket import RunningAgent
 
 
 @pytest.mark.parametrize("has_replied", [True, False])

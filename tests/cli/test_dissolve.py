@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.devcluster import DevCluster, wait_for
-from polity_cli.voter.ledger import Ledger
-from tests.cluster.commands import NO, OK, UNFIT, ask, bootstrapped, ledger_of
+from tests.real.cluster.commands import NO, OK, UNFIT, ask, bootstrapped, ledger_of
 from tests.support.clusters import ClusterFactory
 from tests.support.shapes import mismatches
 

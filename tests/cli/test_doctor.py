@@ -10,7 +10,7 @@ from polity_cli.devcluster import DevCluster
 from polity_cli.doctor.finding import Finding
 from polity_cli.doctor.text import verdict
 from tests.cli.on_nodes import ask, run
-from tests.cluster.commands import ledger_of
+from tests.real.cluster.commands import ledger_of
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import answer_of, polity
 

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from polity_cli.cli.common import new_node
-from polity_cli.config.paths import file_of
+from polity_cli.core.config.paths import file_of
 from tests.support.commands import NO_AGENT, environment, polity
 
 DEMO = "on this machine, run `polity demo`"

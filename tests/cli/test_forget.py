@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.cluster.commands import (
+from tests.real.cluster.commands import (
     NO,
     VACANT,
     ask,

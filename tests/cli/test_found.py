@@ -1,4 +1,4 @@
-"""The options of `polity found`. `tests/cluster/test_bootstrap.py` covers failures and races."""
+"""The options of `polity found`. `tests/real/cluster/test_bootstrap.py` covers failures and races."""
 
 from __future__ import annotations
 

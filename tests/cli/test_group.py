@@ -7,7 +7,7 @@ import re
 import pytest
 
 from polity_cli.cli.group import COMMANDS
-from tests.docs.command_lines import parse
+from tests.project.docs.command_lines import parse
 from tests.support.commands import polity
 
 

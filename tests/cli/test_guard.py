@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from polity_cli.guard import state_file
-from polity_cli.guard.state_file import GuardState
+from polity_cli.roles.guard import state_file
+from polity_cli.roles.guard.state_file import GuardState
 from tests.support.guards import POLITY, Place, environment, json_of
 
 

@@ -11,12 +11,12 @@ import pytest
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.group import cli
 from polity_cli.cli.guesses import interpret
-from polity_cli.config.notify import DEFAULT_RUNBOOK, INSTALLED_RUNBOOKS
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.config.notify import DEFAULT_RUNBOOK, INSTALLED_RUNBOOKS
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.hints import option_or_variable
 from polity_cli.system import manual
-from tests.docs import cli_reference
+from tests.project.docs import cli_reference
 from tests.support.commands import answer_of, polity
 from tests.support.imports import PACKAGE
 

@@ -13,16 +13,16 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli import LostElection
-from polity_cli.client.ledger_reader import LedgerReader
-from polity_cli.consensus.history import HOLDER_GONE, entry_of
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.core.client.ledger_reader import LedgerReader
+from polity_cli.core.consensus.history import HOLDER_GONE, entry_of
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.holder_notes import given_reason, note_in_ledger
+from polity_cli.core.operations.user_reasons import user_reason
 from polity_cli.devcluster import wait_for
-from polity_cli.operations.holder_notes import given_reason, note_in_ledger
-from polity_cli.operations.user_reasons import user_reason
-from polity_cli.run.reasons import RUN_STARTS, lease_over
+from polity_cli.roles.run.reasons import RUN_STARTS, lease_over
 from tests.cli.on_nodes import ask, run
-from tests.cluster.autoscaling import OPTIONS
-from tests.cluster.holds import connect
+from tests.real.cluster.autoscaling import OPTIONS
+from tests.real.cluster.holds import connect
 from tests.support.forked_commands import run_on
 from tests.support.pages import blocks
 from tests.support.terminals import read_to_end

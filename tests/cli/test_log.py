@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.cli.roles.log import _lines
-from polity_cli.consensus.history import entry_of
-from polity_cli.consensus.tenure import VACANT, Tenure, leased_claim
-from polity_cli.run.slots.attempts import attempt_slot
+from polity_cli.core.consensus.history import entry_of
+from polity_cli.core.consensus.tenure import VACANT, Tenure, leased_claim
+from polity_cli.roles.run.slots.attempts import attempt_slot
 
 ONE = VACANT.filled_by("n1", b"claim--1")
 THREE = ONE.emptied(b"claim--2").filled_by("n2", b"claim--3")

@@ -100,7 +100,7 @@ def test_names_that_the_locale_cannot_encode_are_escaped() -> None:
 
 def test_a_bug_is_reported_without_a_traceback_unless_debugging(tmp_path: Path) -> None:
     (tmp_path / "sitecustomize.py").write_text(
-        "from polity_cli.config import settings\n"
+        "from polity_cli.core.config import settings\n"
         "def load(**_): raise KeyError('oops')\n"
         "settings.load = load\n"
     )
@@ -117,7 +117,7 @@ def test_a_bug_is_reported_without_a_traceback_unless_debugging(tmp_path: Path) 
 
 def test_a_broken_pipe_inside_a_command_does_not_exit_with_0(tmp_path):
     (tmp_path / "sitecustomize.py").write_text(
-        "from polity_cli.config import settings\n"
+        "from polity_cli.core.config import settings\n"
         "def load(**_): raise BrokenPipeError(32, 'Broken pipe')\n"
         "settings.load = load\n"
     )

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from polity_cli.config.serf_handler import hook_path
+from polity_cli.core.config.serf_handler import hook_path
 from tests.bench.changes import voters_with_roles
 from tests.support.commands import polity
 

@@ -5,10 +5,10 @@ from contextlib import closing
 import pytest
 
 from polity_cli import Pinned, Polity
-from polity_cli.consensus.work_locks import lock_of
-from polity_cli.run import pins
+from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.roles.run import pins
 from polity_cli.system.clock import Deadline
-from tests.cluster.maintenance import configured, told
+from tests.real.cluster.maintenance import configured, told
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow

@@ -7,12 +7,12 @@ import re
 import pytest
 
 from polity_cli.cli.common.progress import ProgressLine
-from polity_cli.client.broadcast import Replied, Sent, Waiting
-from polity_cli.consensus import messages as m
-from polity_cli.consensus.ballot import ZERO, Ballot
-from polity_cli.consensus.tenure import VACANT
+from polity_cli.core.client.broadcast import Replied, Sent, Waiting
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.ballot import ZERO, Ballot
+from polity_cli.core.consensus.tenure import VACANT
+from polity_cli.core.transport.port import Node
 from polity_cli.devcluster import DevCluster
-from polity_cli.transport.port import Node
 from tests.cli.on_nodes import run
 
 EARLIER, NOW = b"earlier!", b"attempt!"

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 import pytest
 
-from tests.cluster.commands import (
+from tests.real.cluster.commands import (
     add_nodes,
     ask,
     bootstrapped,

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.cli.common.results import sentence
-from polity_cli.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import Tenure
 
 
 @pytest.mark.parametrize(

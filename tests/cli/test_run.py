@@ -15,11 +15,11 @@ from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import execute
 from polity_cli.cli.runs.run import run as run_command
 from polity_cli.errors import BadConfiguration, BadInput, NoQuorum
-from polity_cli.run.held_role import HeldRole
-from polity_cli.run.holding import runner
-from polity_cli.run.lifecycle import Run
-from polity_cli.run.work import Ended
-from tests.run.specs import held_role
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.holding import runner
+from polity_cli.roles.run.lifecycle import Run
+from polity_cli.roles.run.work import Ended
+from tests.roles.run.specs import held_role
 
 OPTIONS = Options(15.0, False, False, False, Location())
 LOST = "no quorum has confirmed it for 30 s"

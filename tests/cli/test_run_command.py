@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs.execution import check
-from polity_cli.run.spec import CommandSpec, RunSpec
+from polity_cli.roles.run.spec import CommandSpec, RunSpec
 from tests.support.commands import environment, listener, polity, shell
 from tests.support.needs import demand
 

@@ -10,7 +10,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.cli.on_nodes import ask, run
-from tests.cluster.runs import end, minutes_ago, running
+from tests.real.cluster.runs import end, minutes_ago, running
 from tests.support.commands import polity
 from tests.support.shapes import mismatches
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from polity_cli.core.operations.seats import check_seats, read_seats, seat_names, split_seat
 from polity_cli.errors import BadInput
-from polity_cli.operations.seats import check_seats, read_seats, seat_names, split_seat
 from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import ask, run
 from tests.support.forked_commands import run_on

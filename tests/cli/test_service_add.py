@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.services import add
-from polity_cli.units.setup.outcome import AddOutcome
+from polity_cli.services.units.setup.outcome import AddOutcome
 from tests.setup.paper_node import paper_node
 
 RESULT = "n1 is standing by for web"

@@ -15,7 +15,7 @@ import pytest
 from polity_cli.devcluster import DevCluster
 from polity_cli.system.processes import is_running, signal_all
 from tests.cli.on_nodes import ask, run
-from tests.docs.command_lines import ROOT
+from tests.project.docs.command_lines import ROOT
 
 
 def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCluster) -> None:

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from polity_cli.consensus.places import Place
+from polity_cli.core.consensus.places import Place
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import ask, run

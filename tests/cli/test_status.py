@@ -11,13 +11,13 @@ from polity_cli.cli.common.interruption import Interruption
 from polity_cli.cli.monitoring import status as command
 from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.errors import NoQuorum
-from polity_cli.run.slots.runs import SlotOutcome
-from polity_cli.status.evaluation import VoterHealth
-from polity_cli.status.idle import IdleCause
-from polity_cli.status.status import StatusView
-from tests.simulator.source import replace_source
-from tests.status.facts import NOW, YESTERDAY, crashes, ended, evaluate, held, job, service
-from tests.status.statuses import STATUS
+from polity_cli.monitoring.status.evaluation import VoterHealth
+from polity_cli.monitoring.status.idle import IdleCause
+from polity_cli.monitoring.status.status import StatusView
+from polity_cli.roles.run.slots.runs import SlotOutcome
+from tests.monitoring.status.facts import NOW, YESTERDAY, crashes, ended, evaluate, held, job, service
+from tests.monitoring.status.statuses import STATUS
+from tests.proofs.simulator.source import replace_source
 from tests.support.commands import answer_of, environment, polity
 
 WELL = [service(held("db1")), service(held("db1"), role="address"), job()]

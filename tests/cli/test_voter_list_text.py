@@ -6,9 +6,9 @@ import pytest
 
 from polity_cli.cli.common.voter_list_text import bootstrapped
 from polity_cli.cli.membership.voters import voter_table
-from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
-from polity_cli.membership.voters import VoterListStatus, VoterStatus
+from polity_cli.core.consensus.quorum import QuorumPercentage
+from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
+from polity_cli.core.membership.voters import VoterListStatus, VoterStatus
 
 
 def voter_set_of(*names):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
-from tests.cluster.commands import (
+from tests.real.cluster.commands import (
     NO,
     OK,
     UNFIT,

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.cluster.commands import add_nodes, ask, ok
+from tests.real.cluster.commands import add_nodes, ask, ok
 from tests.support.clusters import ClusterFactory
 from tests.support.commands import polity
 

@@ -11,9 +11,12 @@ from typing import Any
 
 import pytest
 
-from polity_cli.consensus.rescue import TERM_JUMP
+from polity_cli.core.consensus.rescue import TERM_JUMP
 from polity_cli.devcluster import DevNode, wait_for
-from tests.cluster.commands import (
+from tests.core.membership.five_voters import ROLES, Five, rows
+from tests.core.membership.five_voters import five as five
+from tests.proofs.simulator.voter_lists import POLITY
+from tests.real.cluster.commands import (
     NO,
     NO_QUORUM,
     UNFIT,
@@ -25,9 +28,6 @@ from tests.cluster.commands import (
     start,
     wait_until_all_know,
 )
-from tests.membership.five_voters import ROLES, Five, rows
-from tests.membership.five_voters import five as five
-from tests.simulator.voter_lists import POLITY
 from tests.support.clusters import ClusterFactory
 from tests.support.releases import LATEST, exported, install
 from tests.support.shapes import mismatches

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 
 from polity_cli.cli.roles.watch import _default_state_file
-from polity_cli.config.settings import load
-from polity_cli.config.watch import WatchSettings
+from polity_cli.core.config.settings import load
+from polity_cli.core.config.watch import WatchSettings
 from tests.support.commands import environment
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from polity_cli.devcluster import DevNode
-from tests.cluster.commands import OK, Answer, ask
+from tests.real.cluster.commands import OK, Answer, ask
 from tests.support.clusters import ClusterFactory
 
 TIMEOUT_S = 30

@@ -4,10 +4,10 @@ import errno
 import os
 from unittest.mock import Mock
 
-from polity_cli.config.agent_units import AgentUnit
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.agent_units import AgentUnit
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.doctor import agent_process, direct
-from polity_cli.transport.agent_socket import RunningAgent
 
 SETTINGS = Settings("127.0.0.1:1", None, "/nonexistent", "polity", None)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for
-from tests.cluster.commands import OK, UNFIT, ask
 from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
+from tests.real.cluster.commands import OK, UNFIT, ask
 
 
 def rename_ledger(node: DevNode, before: str, after: str) -> None:

@@ -6,18 +6,18 @@ from contextlib import closing
 
 import pytest
 
-from polity_cli.config.direct import DirectSettings
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.messages import Renew
+from polity_cli.core.config.direct import DirectSettings
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.messages import Renew
+from polity_cli.core.transport.endpoint import Endpoint
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor import direct
 from polity_cli.doctor.finding import OK, WARN
-from polity_cli.transport.endpoint import Endpoint
-from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.cluster.commands import ask
+from tests.core.transport.agents import TAG, FakeSerf, agents
 from tests.doctor.on_nodes import TIMEOUT_S, configure, found, three_agents
+from tests.real.cluster.commands import ask
 from tests.support.commands import NO_AGENT
-from tests.transport.agents import TAG, FakeSerf, agents
 
 FOREIGN = "192.0.2.1"  # reserved for documentation, so never of this machine
 
@@ -29,7 +29,7 @@ def agent_log(monkeypatch):
 
 @pytest.fixture
 def check(tmp_path, monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange.server._POLL_EVERY_S", 0.05)
+    monkeypatch.setattr("polity_cli.core.transport.exchange.server._POLL_EVERY_S", 0.05)
     monkeypatch.setattr(direct, "ANSWER_S", 0.5)
     monkeypatch.setattr(direct, "find_agent", lambda *_: str(tmp_path / "n1" / "socket"))
 
@@ -90,7 +90,7 @@ def record_leases(tmp_path, holder, count, lease_s):
 
 @pytest.fixture
 def leases_do_not_age(monkeypatch):
-    monkeypatch.setattr("polity_cli.voter.leases._now_ms", lambda: 1000)
+    monkeypatch.setattr("polity_cli.core.voter.leases._now_ms", lambda: 1000)
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.settings import Settings
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor import exposure
 from polity_cli.serf.config import SerfConfig
-from tests.cluster.commands import ask, ok
 from tests.doctor.on_nodes import found
+from tests.real.cluster.commands import ask, ok
 from tests.support.releases import LATEST, exported, replace_agent
 
 SETTINGS = Settings("127.0.0.1:1", None, "/nonexistent", "polity", None)

@@ -1,6 +1,6 @@
 """Findings that several checks share."""
 
-from polity_cli.consensus.rollback import rollback_advice
+from polity_cli.core.consensus.rollback import rollback_advice
 from polity_cli.doctor.finding import FAIL, rollback
 
 

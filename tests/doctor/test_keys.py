@@ -9,8 +9,8 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor.keys import check_keys
-from tests.cluster.commands import ask, wait_until_gossiped
 from tests.doctor.on_nodes import TIMEOUT_S, found
+from tests.real.cluster.commands import ask, wait_until_gossiped
 from tests.support.clusters import ClusterFactory
 
 

@@ -6,14 +6,14 @@ import socket
 
 import pytest
 
-from polity_cli.config.settings import Settings
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.voter.handler import answer
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.doctor import node
 from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.serf.types import Done, Response
 from polity_cli.system.clock import SYSTEM, sleep
-from polity_cli.voter.handler import answer
-from polity_cli.voter.ledger import Ledger, ledger_path
-from tests.simulator.source import replace_source
+from tests.proofs.simulator.source import replace_source
 
 
 class Serf:
@@ -55,7 +55,7 @@ class Records:
 def settings(tmp_path, monkeypatch):
     slept_s = []
     replace_source(monkeypatch, monotonic=lambda: sum(slept_s), sleep=slept_s.append)
-    monkeypatch.setattr("polity_cli.client.local.token_of", lambda *_: "")
+    monkeypatch.setattr("polity_cli.core.client.local.token_of", lambda *_: "")
     monkeypatch.setattr(node, "tags_of", lambda *_: {})
     monkeypatch.setattr(node, "where_agent_logs", lambda _: "agent.log")
     return Settings("", None, str(tmp_path), "polity", None)

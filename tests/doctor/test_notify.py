@@ -5,12 +5,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.core.wire.report import NodeReport
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor import agent_version
 from polity_cli.doctor.agent_process import how_to_reload
-from polity_cli.wire.report import NodeReport
-from tests.cluster.commands import OK, ask
 from tests.doctor.on_nodes import TIMEOUT_S, found
+from tests.real.cluster.commands import OK, ask
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Finds Serf's error in its log. `tests/hosts/test_debian.py` reads a real journal."""
+"""Finds Serf's error in its log. `tests/real/hosts/test_debian.py` reads a real journal."""
 
 import json
 import subprocess

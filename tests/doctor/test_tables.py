@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.config.failover import FailoverPolicy
-from polity_cli.config.paths import file_of
-from polity_cli.config.settings import Settings, load
+from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.config.paths import file_of
+from polity_cli.core.config.settings import Settings, load
 from polity_cli.doctor.finding import OK, WARN
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
-from polity_cli.failover.service import lock_failover
-from polity_cli.watch.outbox import Outbox
+from polity_cli.roles.failover.service import lock_failover
+from polity_cli.roles.watch.outbox import Outbox
 
 HOOK = dict.fromkeys(("query:polity", "user:polity"), "polity-hook")
 HEARS = HOOK | dict.fromkeys(("member-join:", "member-failed:"), "polity-hook")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from polity_cli.consensus.quorum import QuorumPercentage
-from polity_cli.consensus.voter_list import Enrolled, first_record
+from polity_cli.core.consensus.quorum import QuorumPercentage
+from polity_cli.core.consensus.voter_list import Enrolled, first_record
 from polity_cli.doctor.finding import FAIL, WARN
 from polity_cli.doctor.voter_list import check_voter_list
-from tests.simulator.memory_ledger import MemoryLedger
-from tests.simulator.voter_lists import voter_id
+from tests.proofs.simulator.memory_ledger import MemoryLedger
+from tests.proofs.simulator.voter_lists import voter_id
 
 
 def findings(cluster, node, others=None, forgotten=()):

@@ -2,10 +2,10 @@
 
 import pytest
 
+from polity_cli.core.transport.port import Node
 from polity_cli.doctor.finding import OK, WARN
 from polity_cli.doctor.zones import check_zones
-from polity_cli.transport.port import Node
-from tests.simulator.cluster import voter_set
+from tests.proofs.simulator.cluster import voter_set
 
 
 def findings(zones, answering="12345", auto="new"):

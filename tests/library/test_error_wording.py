@@ -11,43 +11,43 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli import BadInput, Polity, PolityError
-from polity_cli.client.ledger_reader import LedgerReader
+from polity_cli.core.client.ledger_reader import LedgerReader
+from polity_cli.core.operations.library_errors import library_errors
+from polity_cli.core.operations.seats import all_held
 from polity_cli.devcluster import wait_for
 from polity_cli.hints import WAIT_LONGER, library_text
-from polity_cli.operations.library_errors import library_errors
-from polity_cli.operations.seats import all_held
-from polity_cli.run.acquiring.candidacy import _invisible_run_error
-from polity_cli.run.conflicts import already_running_error
-from polity_cli.run.frontend import Frontend
-from polity_cli.run.waiting.wait_messages import WaitMessages
+from polity_cli.roles.run.acquiring.candidacy import _invisible_run_error
+from polity_cli.roles.run.conflicts import already_running_error
+from polity_cli.roles.run.frontend import Frontend
+from polity_cli.roles.run.waiting.wait_messages import WaitMessages
 from tests.support.imports import PACKAGE, imports
 
 OPERATORS_COMMAND = re.compile(r"(`|^)polity (?!run\b)[^`]*(`|$)")
 FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|same|another|one) command\b")
 
 ONLY_COMMANDS = {
-    "client/explain.py:recall_command": "part of an operator's command",
-    "client/local.py:open_ledger": "for --cached",
-    "operations/user_reasons.py": "the reasons in a role's log are protocol",
-    "consensus/history.py:": "the reasons in a role's log are protocol",
+    "core/client/explain.py:recall_command": "part of an operator's command",
+    "core/client/local.py:open_ledger": "for --cached",
+    "core/operations/user_reasons.py": "the reasons in a role's log are protocol",
+    "core/consensus/history.py:": "the reasons in a role's log are protocol",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",
-    "config/failover.py": "the configuration file has commands",
-    "config/notify.py": "the configuration file has commands",
-    "config/settings.py:namespace_option": "part of an operator's command",
-    "maintenance/pin_cases.py": "the library cannot pin",
-    "status/supervisor_problems.py:_down_under_pin": "the option with which an operator has pinned",
-    "status/service_hints.py:for_crashes": "part of an operator's command",
-    "run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
-    "run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
-    "run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
-    "run/releasing/release.py:_report_kept": "only a command has --keep-on-failure",
-    "run/reasons.py": "the reasons in a role's log are protocol",
-    "run/waiting/reload.py": "a block reloads no settings",
-    "run/slots/cron.py": "a block has no cron line",
-    "run/slots/runs.py:too_old": "a block has no cron line",
+    "core/config/failover.py": "the configuration file has commands",
+    "core/config/notify.py": "the configuration file has commands",
+    "core/config/settings.py:namespace_option": "part of an operator's command",
+    "services/maintenance/pin_cases.py": "the library cannot pin",
+    "monitoring/status/supervisor_problems.py:_down_under_pin": "the option of an operator's pin",
+    "monitoring/status/service_hints.py:for_crashes": "part of an operator's command",
+    "roles/run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
+    "roles/run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
+    "roles/run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
+    "roles/run/releasing/release.py:_report_kept": "only a command has --keep-on-failure",
+    "roles/run/reasons.py": "the reasons in a role's log are protocol",
+    "roles/run/waiting/reload.py": "a block reloads no settings",
+    "roles/run/slots/cron.py": "a block has no cron line",
+    "roles/run/slots/runs.py:too_old": "a block has no cron line",
     **dict.fromkeys(
         (
-            f"status/{name}.py"
+            f"monitoring/status/{name}.py"
             for name in (
                 "definition_problems",
                 "holder_problems",
@@ -60,10 +60,10 @@ ONLY_COMMANDS = {
     "system/systemd.py": "the options of systemctl and journalctl",
     "system/uwsgi.py:check_background_work": "an option of uWSGI",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
-    "voter/identity.py:hint": "the options of `polity join`",
-    "voter/ledger_files.py:check_not_remote": "only a rescue opens another node's ledger",
-    "wire/accounts.py:": "the options of usermod and groupmod",
-    "wire/report.py:": "the names of the options that the status compares",
+    "core/voter/identity.py:hint": "the options of `polity join`",
+    "core/voter/ledger_files.py:check_not_remote": "only a rescue opens another node's ledger",
+    "core/wire/accounts.py:": "the options of usermod and groupmod",
+    "core/wire/report.py:": "the names of the options that the status compares",
     "…--slot and cron differ": "a block has no cron line",
 }
 """Files, functions and (after `…`) texts that the library imports, with the reason why they may stay."""

@@ -18,9 +18,9 @@ from polity_cli import ElectionAborted, Held, Hold, Polity, RoleLost
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.library import standby as standby_module
-from polity_cli.run.lifecycle import Run
+from polity_cli.roles.run.lifecycle import Run
 from polity_cli.testing import FakeCluster
-from tests.cluster.commands import bootstrapped
+from tests.real.cluster.commands import bootstrapped
 
 LIMIT_S = 60
 FORMS = ["function", "start", "coroutine", "async start"]

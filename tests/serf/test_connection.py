@@ -32,9 +32,9 @@ from polity_cli.serf.types import (
     Done,
     UserEvent,
 )
+from tests.proofs.simulator.source import replace_source
 from tests.serf.noise import cut, values
 from tests.serf.servers import DONE, LIMIT_S, MEMBER, USER, Peer, agent, server
-from tests.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(

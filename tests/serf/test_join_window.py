@@ -7,7 +7,7 @@ import pytest
 
 from polity_cli.serf.join_window import wait_for_join_window, window_end_s
 from polity_cli.serf.member_log import MemberChange
-from tests.simulator.source import replace_source
+from tests.proofs.simulator.source import replace_source
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.config.settings import load
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.config.settings import load
 from polity_cli.errors import SerfUnreachable, SerfUntrusted
 from polity_cli.serf import listener
 from polity_cli.serf.client import SerfClient

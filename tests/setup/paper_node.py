@@ -12,19 +12,19 @@ import pytest
 from polity_cli.cli.common.interruption import Interruption
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
+from polity_cli.core.wire.report import described
 from polity_cli.errors import SerfError
-from polity_cli.jobs import install, on_calendar
-from polity_cli.jobs.inventory import report_of
-from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.services.jobs import install, on_calendar
+from polity_cli.services.jobs.inventory import report_of
+from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.units import managed_service
+from polity_cli.services.units.dropins import layout
+from polity_cli.services.units.fences import watchdog
+from polity_cli.services.units.resources import cgroup
+from polity_cli.services.units.setup import address_conflicts, supervisor_state
 from polity_cli.setup import not_carried
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import FileChanges, apply
-from polity_cli.units import managed_service
-from polity_cli.units.dropins import layout
-from polity_cli.units.fences import watchdog
-from polity_cli.units.resources import cgroup
-from polity_cli.units.setup import address_conflicts, supervisor_state
-from polity_cli.wire.report import described
 
 
 class PaperNode:

@@ -1,4 +1,4 @@
-"""How `polity init` and `join` handle a cloned disk. `tests/hosts/test_identity.py` boots one."""
+"""How `polity init` and `join` handle a cloned disk. `tests/real/hosts/test_identity.py` boots one."""
 
 import json
 from pathlib import Path
@@ -12,7 +12,7 @@ from polity_cli.setup import machine as machines
 from polity_cli.setup.files import plan_changes
 from polity_cli.setup.machine import Paths, inspect_machine
 from polity_cli.setup.node import SetupRequest, decide_node
-from tests.voter.marks import hardware as hardware
+from tests.core.voter.marks import hardware as hardware
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
 INHERITED = ["state/polity@db3.ledger", "state/polity@db3.ledger-wal", "state/lab@db3.ledger", "lib/snapshot"]

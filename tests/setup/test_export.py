@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services.add import add as service_add
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 from polity_cli.setup.export import AddCommand, script
 from tests.setup.paper_node import paper_node

@@ -12,8 +12,8 @@ from polity_cli.serf.config import SerfConfig
 from polity_cli.setup import own_address
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.system.interfaces import OwnAddress
-from tests.hosts.machine import obstacle
-from tests.netns.namespace import ENV
+from tests.real.hosts.machine import obstacle
+from tests.real.netns.namespace import ENV
 
 NAT = OwnAddress("10.0.2.15", "nat0")
 INTERFACE = OwnAddress("10.0.0.1", "card0")

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from polity_cli.cli.setup import node_setup
+from polity_cli.monitoring.status.status import Status
 from polity_cli.setup.readiness import NodeReadiness
-from polity_cli.status.status import Status
 from polity_cli.system.clock import Deadline
 
 

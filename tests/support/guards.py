@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.guard import guard, state_file
+from polity_cli.roles.guard import guard, state_file
 from tests.support.shapes import mismatches
 
 POLITY = (sys.executable, "-m", "polity_cli", "guard")

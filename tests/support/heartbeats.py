@@ -2,12 +2,12 @@
 
 from contextlib import closing
 
-from polity_cli.consensus import messages as m
-from polity_cli.voter.heartbeats import HeartbeatVoter
-from polity_cli.wire import codec
-from tests.simulator.source import replace_source
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.voter.heartbeats import HeartbeatVoter
+from polity_cli.core.wire import codec
+from tests.core.voter.voters import ATTEMPT, POLITY
+from tests.proofs.simulator.source import replace_source
 from tests.support.ledgers import open_ledger
-from tests.voter.voters import ATTEMPT, POLITY
 
 
 class Agent:

@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from polity_cli.consensus.ballot import Ballot
-from polity_cli.consensus.messages import Register
+from polity_cli.core.consensus.ballot import Ballot
+from polity_cli.core.consensus.messages import Register
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import LedgerError
-from polity_cli.voter.ledger import Ledger
 
 NODE = "node-1"
 RECEIVE_TIMEOUT_S = 60.0

@@ -4,9 +4,9 @@ import os
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from polity_cli.client.client import open_session
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.client import open_session
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
 from polity_cli.devcluster import DevNode
 
 _NAMESPACE = "/proc/thread-self/ns/net"

@@ -1,10 +1,10 @@
-"""Compares the JSON of commands with the tables in `tests/docs/json_reference.py`."""
+"""Compares the JSON of commands with the tables in `tests/project/docs/json_reference.py`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.docs.json_reference import COMMANDS, FAILURE, OPERATION, PARTS, Key
+from tests.project.docs.json_reference import COMMANDS, FAILURE, OPERATION, PARTS, Key
 
 # The outcomes of errors.
 _EXTRA = {key.name: key for key in FAILURE if key.name != "outcome"}

@@ -3,7 +3,7 @@
 import sqlite3
 from contextlib import ExitStack, closing, contextmanager
 
-from polity_cli.voter.ledger import ledger_path
+from polity_cli.core.voter.ledger import ledger_path
 
 
 @contextmanager

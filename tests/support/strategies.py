@@ -11,17 +11,23 @@ from functools import partial
 from hypothesis import strategies as st
 from hypothesis.strategies import SearchStrategy
 
-from polity_cli.consensus import horizon
-from polity_cli.consensus import messages as m
-from polity_cli.consensus.acceptor import VoterIdentity
-from polity_cli.consensus.ballot import CLASSIC, FAST, ID_BYTES, MAX_ROUND, ZERO, Ballot
-from polity_cli.consensus.history import HistoryEntry
-from polity_cli.consensus.places import Place, RoleQueue
-from polity_cli.consensus.quorum import QuorumRule
-from polity_cli.consensus.slot import MAX_SLOT_BYTES
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, MAX_REASON_BYTES, MAX_ROLE_BYTES, MAX_TERM, Tenure
-from polity_cli.consensus.voter_list import Enrolled, VoterList, VoterSet
-from polity_cli.wire import codec
+from polity_cli.core.consensus import horizon
+from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.acceptor import VoterIdentity
+from polity_cli.core.consensus.ballot import CLASSIC, FAST, ID_BYTES, MAX_ROUND, ZERO, Ballot
+from polity_cli.core.consensus.history import HistoryEntry
+from polity_cli.core.consensus.places import Place, RoleQueue
+from polity_cli.core.consensus.quorum import QuorumRule
+from polity_cli.core.consensus.slot import MAX_SLOT_BYTES
+from polity_cli.core.consensus.tenure import (
+    MAX_NODE_BYTES,
+    MAX_REASON_BYTES,
+    MAX_ROLE_BYTES,
+    MAX_TERM,
+    Tenure,
+)
+from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
+from polity_cli.core.wire import codec
 
 MAX_EPOCH = 2**32
 
@@ -102,7 +108,7 @@ def registers(draw: st.DrawFn) -> m.Register:
 @st.composite
 def voter_list_registers(draw: st.DrawFn) -> m.Register:
     """Valid registers of the voter list: nobody votes on it in a fast round, and its confirmed part is a
-    horizon (see `consensus/horizon.py`)."""
+    horizon (see `core/consensus/horizon.py`)."""
     horizons = st.just(ZERO) | builds(horizon.at, st.integers(1, 9), st.integers(1, 9))
     confirmed, accepted = sorted((draw(horizons), draw(horizons)))
     register = draw(registers())

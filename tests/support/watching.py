@@ -11,9 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from polity_cli.devcluster import wait_for
-from polity_cli.watch.outbox import Outbox, RoleChange
-from polity_cli.watch.sinks import DeliveryFailed
-from tests.simulator import voter_lists
+from polity_cli.roles.watch.outbox import Outbox, RoleChange
+from polity_cli.roles.watch.sinks import DeliveryFailed
+from tests.proofs.simulator import voter_lists
 
 POLITY = voter_lists.POLITY.hex()
 SECRET = "0123456789abcdef0123456789abcdef"

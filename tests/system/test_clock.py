@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from polity_cli.system import clock
-from tests.simulator.source import replace_source
+from tests.proofs.simulator.source import replace_source
 from tests.support.commands import environment
 
 

@@ -1,4 +1,7 @@
-"""The process that stands between the shell and the runner. `tests/cluster/test_runbooks.py` adds shells."""
+"""The process that stands between the shell and the runner.
+
+`tests/real/cluster/test_runbooks.py` adds shells.
+"""
 
 import os
 import signal
@@ -15,7 +18,7 @@ from tests.support.needs import demand
 START = "import os, signal; from polity_cli.system.proxy import fork_runner; fork_runner()\n"
 PRINTS_ORDERS = """
 import select
-from polity_cli.run.process.terminal import SharedTerminal
+from polity_cli.roles.run.process.terminal import SharedTerminal
 terminal = SharedTerminal()
 print(os.getpid())
 while select.select([terminal.signals.fd], [], []):

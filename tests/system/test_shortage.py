@@ -8,8 +8,8 @@ import sys
 
 import pytest
 
+from polity_cli.core.voter.schema import ledger_error
 from polity_cli.system.shortage import shortage
-from polity_cli.voter.schema import ledger_error
 from tests.support.ledgers import open_ledger
 
 

@@ -5,9 +5,9 @@ import os
 
 import pytest
 
-from polity_cli.config import settings
+from polity_cli.core.config import settings
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.watch.webhook import read_secrets
+from polity_cli.roles.watch.webhook import read_secrets
 
 TEXT = 'namespace = "team"\n[roles."café"]\npriority = 2\n'
 ENCODINGS = {

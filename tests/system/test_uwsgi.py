@@ -1,4 +1,4 @@
-"""Which configurations of uWSGI pause threads. `tests/cluster/test_uwsgi.py` runs the real server."""
+"""Which configurations of uWSGI pause threads. `tests/real/cluster/test_uwsgi.py` runs the real server."""
 
 import os
 import sys

@@ -8,12 +8,12 @@ import re
 
 import click
 
-from polity_cli.config.paths import expanded
-from polity_cli.consensus.shell import shell_line
+from polity_cli.core.config.paths import expanded
+from polity_cli.core.consensus.shell import shell_line
 from polity_cli.hints import LOCATION_VARIABLES, Hint
 
 _QUOTED = r"'[^']*'|\\."
-"""A part of a word that `consensus/shell.py` has quoted."""
+"""A part of a word that `core/consensus/shell.py` has quoted."""
 _COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
 _COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) (?!demo`)[a-z])"
 """The start of a command that acts on the user's cluster. `polity demo` brings its own."""

@@ -22,12 +22,16 @@ from polity_cli.cli.common.interruption import Interrupted, Interruption
 from polity_cli.cli.common.options import Options
 from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.client.client import Client
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import node_name, open_ledger
-from polity_cli.client.session import Session
-from polity_cli.client.silent_voter import explain_missing_votes, explain_stopped_agent
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name, open_ledger
+from polity_cli.core.client.session import Session
+from polity_cli.core.client.silent_voter import explain_missing_votes, explain_stopped_agent
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.operations.gate import Caller, admitted
+from polity_cli.core.operations.starting_agents import RETRY_S
+from polity_cli.core.transport.served_serf import check_same_serf
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import (
     ElectionAborted,
     FoundingRefused,
@@ -36,12 +40,8 @@ from polity_cli.errors import (
     PolityError,
     SerfUnreachable,
 )
-from polity_cli.operations.gate import Caller, admitted
-from polity_cli.operations.starting_agents import RETRY_S
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
-from polity_cli.transport.served_serf import check_same_serf
-from polity_cli.voter.ledger import Ledger
 
 T = TypeVar("T")
 _SETUP_COMMANDS = ("init", "join")

@@ -3,11 +3,11 @@
 import os
 from contextlib import suppress
 
-from polity_cli.client.setup_hints import demo_hint
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.setup_hints import demo_hint
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.voter.ledger_files import ledgers_in
 from polity_cli.errors import LedgerError, SerfUnreachable
 from polity_cli.system.disks import is_hung
-from polity_cli.voter.ledger_files import ledgers_in
 
 _DISK_LIMIT_S = 1.0
 """A hung disk must not delay the error that this only adds a hint to."""

@@ -9,13 +9,13 @@ import click
 
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import say
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S, seconds
-from polity_cli.config.hidden_file import note_hidden_file
-from polity_cli.config.paths import expanded
-from polity_cli.config.settings import Settings, load
-from polity_cli.consensus.tenure import MAX_SEATS, usable_reason
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S, seconds
+from polity_cli.core.config.hidden_file import note_hidden_file
+from polity_cli.core.config.paths import expanded
+from polity_cli.core.config.settings import Settings, load
+from polity_cli.core.consensus.tenure import MAX_SEATS, usable_reason
+from polity_cli.core.operations.user_reasons import user_reason
 from polity_cli.errors import BadInput, PolityError
-from polity_cli.operations.user_reasons import user_reason
 
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""

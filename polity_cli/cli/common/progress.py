@@ -4,14 +4,14 @@ from collections.abc import Callable, Sequence
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.client.broadcast import WAITING_FOR_AGENT, Replied, Sent, Waiting
-from polity_cli.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
-from polity_cli.consensus.rollback import rollback_advice
-from polity_cli.consensus.tally import vote_of
+from polity_cli.core.client.broadcast import WAITING_FOR_AGENT, Replied, Sent, Waiting
+from polity_cli.core.consensus.messages import Accept, Announce, Prepare, Query, Read, Reply, Stand, State
+from polity_cli.core.consensus.rollback import rollback_advice
+from polity_cli.core.consensus.tally import vote_of
+from polity_cli.core.transport.port import Node
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic
-from polity_cli.transport.port import Node
 
 WAITING_FOR_VOTERS = "waiting for the voters"
 """The status line of an open session, until there are answers to count."""
@@ -99,7 +99,7 @@ class ProgressLine:
             terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
-        from polity_cli.consensus.describe import describe  # noqa: PLC0415 - only --verbose needs it
+        from polity_cli.core.consensus.describe import describe  # noqa: PLC0415 - only --verbose needs it
 
         self._log(f"{before}{describe(message)}{after}")
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Sequence
 
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.explain import gone_word, shell_word
-from polity_cli.consensus.names import invisible_in
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.transport.port import Node
+from polity_cli.core.client.explain import gone_word, shell_word
+from polity_cli.core.consensus.names import invisible_in
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.transport.port import Node
 
 FROM_LEDGER = ", as far as this node's ledger knows"
 

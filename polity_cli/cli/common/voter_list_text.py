@@ -1,6 +1,6 @@
 """Formats the voter list for the output of `polity found`, `elect` and `voters`."""
 
-from polity_cli.consensus.voter_list import VoterList, VoterSet
+from polity_cli.core.consensus.voter_list import VoterList, VoterSet
 
 
 def counted(count: int, noun: str) -> str:

@@ -8,23 +8,23 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
 from polity_cli.cli.services.add import preview
-from polity_cli.config.environment import SYSTEM_CONFIG
-from polity_cli.config.settings import Settings, environment_warnings
-from polity_cli.consensus.shell import shell_line
+from polity_cli.core.config.environment import SYSTEM_CONFIG
+from polity_cli.core.config.settings import Settings, environment_warnings
+from polity_cli.core.consensus.shell import shell_line
+from polity_cli.core.wire.report import WorkReport
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
-from polity_cli.jobs import admission, install
-from polity_cli.jobs.crontab import crontab_line, replaceable_file
-from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.effects import describe_job_on_other_nodes, rescheduling
-from polity_cli.jobs.on_calendar import on_calendar
-from polity_cli.jobs.program import account_of
-from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.slots.cron import current_datetime
+from polity_cli.roles.run.slots.cron import current_datetime
+from polity_cli.services.jobs import admission, install
+from polity_cli.services.jobs.crontab import crontab_line, replaceable_file
+from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.effects import describe_job_on_other_nodes, rescheduling
+from polity_cli.services.jobs.on_calendar import on_calendar
+from polity_cli.services.jobs.program import account_of
+from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system import systemd
 from polity_cli.system.clock import utc
 from polity_cli.system.programs import own_program
-from polity_cli.units.managed_service import ManagedService
-from polity_cli.wire.report import WorkReport
 
 _SHOWN_TIMES = 3
 

@@ -23,11 +23,11 @@ from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.cli.jobs import run as job_run
 from polity_cli.cli.jobs import supervise as job_supervise
 from polity_cli.cli.jobs.options import JobCommand, definition_of, run_of
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import PolityError
-from polity_cli.jobs import install
-from polity_cli.jobs.output import KEPT_ATTEMPTS
-from polity_cli.run.spec import QUERY_TIMEOUT_S
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
+from polity_cli.services.jobs import install
+from polity_cli.services.jobs.output import KEPT_ATTEMPTS
 
 _dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, without changing anything."

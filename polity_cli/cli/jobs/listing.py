@@ -3,8 +3,8 @@
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.consensus.shell import shell_line
-from polity_cli.jobs.listing import JobListing, ListedJob, list_jobs
+from polity_cli.core.consensus.shell import shell_line
+from polity_cli.services.jobs.listing import JobListing, ListedJob, list_jobs
 from polity_cli.system.clock import utc
 
 _HEADINGS = "JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND"

@@ -5,8 +5,8 @@ from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services.add import preview
 from polity_cli.errors import ElectionAborted
-from polity_cli.jobs import install
-from polity_cli.jobs.unit_files import JobUnits, path_of
+from polity_cli.services.jobs import install
+from polity_cli.services.jobs.unit_files import JobUnits, path_of
 
 
 def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:

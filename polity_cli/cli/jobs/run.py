@@ -11,12 +11,12 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.interruption import stop_timer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError
-from polity_cli.jobs import install, manual
-from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.command_runs import RunOutcome
-from polity_cli.run.slots.attempts import split_attempt
+from polity_cli.roles.run.command_runs import RunOutcome
+from polity_cli.roles.run.slots.attempts import split_attempt
+from polity_cli.services.jobs import install, manual
+from polity_cli.services.jobs.unit_files import JobUnits
 
 _STDOUT, _STDERR = 1, 2
 

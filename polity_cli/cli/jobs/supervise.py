@@ -8,13 +8,13 @@ from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
 from polity_cli.errors import PolityError, SlotTaken, Unfit
-from polity_cli.jobs import manual, program, timer_stamp
-from polity_cli.jobs.capture import Capture
-from polity_cli.jobs.command import CapturedCommand
-from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.unit_files import JobUnits
-from polity_cli.run.slots.cron import time_of
-from polity_cli.run.spec import RunSpec, slot_name
+from polity_cli.roles.run.slots.cron import time_of
+from polity_cli.roles.run.spec import RunSpec, slot_name
+from polity_cli.services.jobs import manual, program, timer_stamp
+from polity_cli.services.jobs.capture import Capture
+from polity_cli.services.jobs.command import CapturedCommand
+from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.unit_files import JobUnits
 
 
 def carry_out(definition: JobDefinition, spec: RunSpec, location: Location, *, is_manual: bool) -> int:

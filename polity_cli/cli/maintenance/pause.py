@@ -7,8 +7,8 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.maintenance.waiting import retry_loop_for
-from polity_cli.maintenance.pause import Pause
-from polity_cli.maintenance.retry_loop import TIMEOUT_S
+from polity_cli.services.maintenance.pause import Pause
+from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 
 
 @click.command(

@@ -9,9 +9,9 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
 from polity_cli.cli.maintenance.waiting import retry_loop_for
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.errors import BadInput
-from polity_cli.maintenance.pin import Pinning
+from polity_cli.services.maintenance.pin import Pinning
 
 TIMEOUT_S = 60.0
 """The default for --timeout.

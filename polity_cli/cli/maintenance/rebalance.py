@@ -7,8 +7,8 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.errors import StillWorking
-from polity_cli.maintenance.rebalance import Rebalance, SeatMove
-from polity_cli.maintenance.retry_loop import TIMEOUT_S
+from polity_cli.services.maintenance.rebalance import Rebalance, SeatMove
+from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 
 
 @click.command(

@@ -7,7 +7,7 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
-from polity_cli.maintenance import pause
+from polity_cli.services.maintenance import pause
 
 
 @click.command(

@@ -8,7 +8,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.maintenance.pin import TIMEOUT_S, check_roles_or_all, pins_data
 from polity_cli.cli.maintenance.waiting import retry_loop_for
-from polity_cli.maintenance.pin import Unpinning
+from polity_cli.services.maintenance.pin import Unpinning
 
 
 @click.command(

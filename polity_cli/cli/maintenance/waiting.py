@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.client.session import Session
-from polity_cli.maintenance.retry_loop import RetryLoop
+from polity_cli.core.client.session import Session
+from polity_cli.services.maintenance.retry_loop import RetryLoop
 
 
 def retry_loop_for(invocation: Invocation) -> RetryLoop:

@@ -9,12 +9,12 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
 from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
-from polity_cli.consensus.voter_change import VoterChange
-from polity_cli.consensus.voter_list import VoterList, VoterSet
-from polity_cli.membership import voters
-from polity_cli.membership.policy import nodes_of, size_with_spares
-from polity_cli.membership.reconcile import nodes_that_left
-from polity_cli.membership.voters import VoterListStatus, VoterSetPlan
+from polity_cli.core.consensus.voter_change import VoterChange
+from polity_cli.core.consensus.voter_list import VoterList, VoterSet
+from polity_cli.core.membership import voters
+from polity_cli.core.membership.policy import nodes_of, size_with_spares
+from polity_cli.core.membership.reconcile import nodes_that_left
+from polity_cli.core.membership.voters import VoterListStatus, VoterSetPlan
 
 F = TypeVar("F", bound=Callable[..., object])
 

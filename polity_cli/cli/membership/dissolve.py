@@ -9,11 +9,11 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.results import sentence
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.local import open_ledger
-from polity_cli.consensus.work_locks import LOST_LOCKS
+from polity_cli.core.client.local import open_ledger
+from polity_cli.core.consensus.work_locks import LOST_LOCKS
+from polity_cli.core.membership import dissolve as dissolution
+from polity_cli.core.membership.dissolve import Inventory, rows
 from polity_cli.errors import BadInput, PolityError
-from polity_cli.membership import dissolve as dissolution
-from polity_cli.membership.dissolve import Inventory, rows
 
 
 @click.command(

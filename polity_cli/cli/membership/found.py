@@ -8,13 +8,13 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Percent, with_options
 from polity_cli.cli.common.voter_list_text import bootstrapped
-from polity_cli.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
-from polity_cli.consensus.voter_list import VoterList
-from polity_cli.consensus.work_locks import LOST_LOCKS
+from polity_cli.core.consensus.quorum import QuorumPercentage, QuorumRule, SimpleMajority
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.consensus.work_locks import LOST_LOCKS
+from polity_cli.core.membership import bootstrap
+from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.errors import BadInput, FoundingRefused
-from polity_cli.membership import bootstrap
-from polity_cli.membership.fault_tolerance import advice
-from polity_cli.units.managed_service import ManagedService
+from polity_cli.services.units.managed_service import ManagedService
 
 
 @click.command(

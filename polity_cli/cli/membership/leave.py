@@ -7,9 +7,9 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.maintenance.waiting import retry_loop_for
+from polity_cli.core.operations import leave_tags
 from polity_cli.errors import BadInput, PolityError, Unfit
-from polity_cli.maintenance.leave import NodeRetirement
-from polity_cli.operations import leave_tags
+from polity_cli.services.maintenance.leave import NodeRetirement
 
 
 @click.command(

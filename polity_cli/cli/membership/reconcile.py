@@ -10,12 +10,12 @@ from polity_cli.cli.common.interruption import Interruption
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import log_to_terminal
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.membership.reconcile import reconcile_until_settled
+from polity_cli.core.operations.gate import Caller, admitted
+from polity_cli.core.operations.log_copy import copy_logs
 from polity_cli.errors import NoQuorum, NotFounded
-from polity_cli.membership.reconcile import reconcile_until_settled
-from polity_cli.operations.gate import Caller, admitted
-from polity_cli.operations.log_copy import copy_logs
-from polity_cli.run.releasing.abandoned_roles import release_abandoned
+from polity_cli.roles.run.releasing.abandoned_roles import release_abandoned
 from polity_cli.system.clock import monotonic, sleep
 
 _TICK_S = 0.5

@@ -9,30 +9,30 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable, say
 from polity_cli.cli.common.voter_list_text import counted
-from polity_cli.client.broadcast import SystemRandomness
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import node_name, voter_nodes
-from polity_cli.client.session import Session
-from polity_cli.config.settings import Settings
-from polity_cli.consensus.rescue import TERM_JUMP
-from polity_cli.consensus.term_floor import floor_of
-from polity_cli.consensus.voter_list import VoterList
-from polity_cli.consensus.work_locks import LOST_LOCKS
-from polity_cli.errors import BadInput, SerfError, Unfit
-from polity_cli.membership import rescue as rescuing
-from polity_cli.membership.group_rescue.coordinator import (
+from polity_cli.core.client.broadcast import SystemRandomness
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name, voter_nodes
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.rescue import TERM_JUMP
+from polity_cli.core.consensus.term_floor import floor_of
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.consensus.work_locks import LOST_LOCKS
+from polity_cli.core.membership import rescue as rescuing
+from polity_cli.core.membership.group_rescue.coordinator import (
     TIMEOUT_S,
     RescueCoordinator,
     check_own_cluster_is_lost,
 )
-from polity_cli.membership.group_rescue.notes import NoteStore
-from polity_cli.membership.group_rescue.pending import PendingStep, pending_steps
-from polity_cli.membership.group_rescue.survey import Surveyor
-from polity_cli.membership.rescue import LatestTenure, LedgerContent, Rescued
+from polity_cli.core.membership.group_rescue.notes import NoteStore
+from polity_cli.core.membership.group_rescue.pending import PendingStep, pending_steps
+from polity_cli.core.membership.group_rescue.survey import Surveyor
+from polity_cli.core.membership.rescue import LatestTenure, LedgerContent, Rescued
+from polity_cli.core.transport.served_serf import OtherSerfCluster
+from polity_cli.core.voter.ledger import ledger_path
+from polity_cli.errors import BadInput, SerfError, Unfit
 from polity_cli.system.clock import Deadline
 from polity_cli.system.disks import is_on_network
-from polity_cli.transport.served_serf import OtherSerfCluster
-from polity_cli.voter.ledger import ledger_path
 
 _CONFIRM_FLAG = "--i-know-that-decisions-may-be-lost"
 

@@ -15,15 +15,15 @@ from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
 from polity_cli.cli.membership import change as voters_change
 from polity_cli.cli.membership.reconcile import reconcile
 from polity_cli.cli.membership.rescue import rescue
-from polity_cli.client.session import Session
-from polity_cli.consensus.drain_marks import mark_of
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.membership.advice import summary
+from polity_cli.core.membership.readiness import check_readiness
+from polity_cli.core.membership.voters import VoterListStatus, VoterStatus, check_spares, read_voter_status
+from polity_cli.core.operations.drains import list_drained
+from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum, NotFounded, SerfUnreachable, StillWorking, Unfit
-from polity_cli.membership.advice import summary
-from polity_cli.membership.readiness import check_readiness
-from polity_cli.membership.voters import VoterListStatus, VoterStatus, check_spares, read_voter_status
-from polity_cli.operations.drains import list_drained
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
 
 _READY_RETRY_S = 0.5
 """The pause between checks for --ready. Most changes to the voter list take less than this."""

@@ -8,12 +8,12 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.session import Session
-from polity_cli.consensus.names import known_as
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.names import known_as
+from polity_cli.core.consensus.tenure import check_role
+from polity_cli.core.operations.reports import active_nodes, alive_nodes, clear_role
+from polity_cli.core.wire.report import WorkReport
 from polity_cli.errors import BadInput, NoQuorum, Unfit
-from polity_cli.operations.reports import active_nodes, alive_nodes, clear_role
-from polity_cli.wire.report import WorkReport
 
 
 @click.command(

@@ -6,7 +6,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.connect import connect_to_serf
+from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.serf.member_status import MemberStatus
 
 

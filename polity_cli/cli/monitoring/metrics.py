@@ -4,10 +4,10 @@ import click
 
 from polity_cli.cli.common.options import Command, Location, expand_home_option, with_location
 from polity_cli.cli.common.terminal import status_line, write_answer
-from polity_cli.client.client import Client
+from polity_cli.core.client.client import Client
 from polity_cli.errors import BadInput
-from polity_cli.http.metrics import Metrics
-from polity_cli.status.status import Status
+from polity_cli.monitoring.http.metrics import Metrics
+from polity_cli.monitoring.status.status import Status
 from polity_cli.system import files
 from polity_cli.system.disks import HUNG_S
 

@@ -8,20 +8,20 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, CommandGroup, Location, Options, json_option, with_location
-from polity_cli.client.client import Client
-from polity_cli.config.environment import SYSTEM_CONFIG, user_config_path
-from polity_cli.config.settings import Settings
+from polity_cli.core.client.client import Client
+from polity_cli.core.config.environment import SYSTEM_CONFIG, user_config_path
+from polity_cli.core.config.settings import Settings
 from polity_cli.doctor.agent_process import other_agent_user
 from polity_cli.doctor.finding import OK
 from polity_cli.doctor.notify import check_notify
 from polity_cli.errors import BadConfiguration, PolityError, Unfit
-from polity_cli.notify.channel import Channel
-from polity_cli.notify.message import sample_message
+from polity_cli.monitoring.notify.channel import Channel
+from polity_cli.monitoring.notify.message import sample_message
+from polity_cli.roles.watch.sinks import DeliveryFailed
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.signals import kill_children_on_fatal_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.waits import waiting_for
-from polity_cli.watch.sinks import DeliveryFailed
 
 _RELOAD_S, _POLL_S = 5.0, 0.5
 """A test usually follows a reload, which even a busy agent finishes within `_RELOAD_S`."""

@@ -8,14 +8,14 @@ from typing import Any
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.cli.common.voter_list_text import counted
-from polity_cli.run.slots.cron import time_of
+from polity_cli.core.wire.report import Phase
+from polity_cli.monitoring.status.kinds import ProblemKind
+from polity_cli.monitoring.status.node_problems import grouped
+from polity_cli.monitoring.status.status import StatusView
+from polity_cli.monitoring.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
+from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
-from polity_cli.status.kinds import ProblemKind
-from polity_cli.status.node_problems import grouped
-from polity_cli.status.status import StatusView
-from polity_cli.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
 from polity_cli.system.manual import manual_page
-from polity_cli.wire.report import Phase
 
 _MAX_ROWS = 8
 _MAX_NAMES = 5

@@ -1,8 +1,8 @@
 """Adds a note to `polity who` and `polity log` if a service has yet to stop on its previous node."""
 
 from polity_cli.cli.common.terminal import printable
-from polity_cli.client.session import Session
-from polity_cli.operations.work_locks import blocking_node
+from polity_cli.core.client.session import Session
+from polity_cli.core.operations.work_locks import blocking_node
 from polity_cli.system.clock import Deadline
 
 

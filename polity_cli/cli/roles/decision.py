@@ -5,10 +5,10 @@ from typing import NamedTuple
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.client.explain import error_of
-from polity_cli.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.client.explain import error_of
+from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.operations.gate import Caller
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
-from polity_cli.operations.gate import Caller
 
 
 class RoleOutcome(NamedTuple):

@@ -8,21 +8,21 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, undecided
-from polity_cli.client.session import Session
-from polity_cli.config.duration import TAKE_OVER_TIMEOUT_S
-from polity_cli.config.table_warnings import table_warning
-from polity_cli.consensus.operation import Verdict
-from polity_cli.consensus.shell import shell_line, shell_word
-from polity_cli.consensus.voter_list import VoterList
-from polity_cli.election.eligibility import NotEligible
-from polity_cli.election.request import ElectionRequest
-from polity_cli.election.seat_choice import SeatChoice
-from polity_cli.election.steps import run_election
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
+from polity_cli.core.config.table_warnings import table_warning
+from polity_cli.core.consensus.operation import Verdict
+from polity_cli.core.consensus.shell import shell_line, shell_word
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.election.eligibility import NotEligible
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.election.seat_choice import SeatChoice
+from polity_cli.core.election.steps import run_election
+from polity_cli.core.operations.gate import Caller
+from polity_cli.core.operations.own_voter import note_on_case
+from polity_cli.core.operations.seats import check_seats, note_on_quorum
+from polity_cli.core.operations.starting_agents import StartingAgents
 from polity_cli.errors import BadInput, Drained, FoundingRefused, NoQuorum, OutcomeUnknown, RoleTaken
-from polity_cli.operations.gate import Caller
-from polity_cli.operations.own_voter import note_on_case
-from polity_cli.operations.seats import check_seats, note_on_quorum
-from polity_cli.operations.starting_agents import StartingAgents
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:
@@ -114,7 +114,7 @@ def _elect(
     session, deadline = invocation.session, invocation.deadline
     take_over = None
     if takes_over:
-        from polity_cli.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
+        from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
 
         take_over = TakeOver(session)
     while True:
@@ -175,6 +175,6 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
 def _bootstrap_note(voter_list: VoterList) -> str:
     # Imported here, because this is needed once per cluster.
     from polity_cli.cli.common.voter_list_text import bootstrapped  # noqa: PLC0415
-    from polity_cli.membership.fault_tolerance import advice  # noqa: PLC0415
+    from polity_cli.core.membership.fault_tolerance import advice  # noqa: PLC0415
 
     return f"{bootstrapped(voter_list)}. {advice(voter_list)}".strip()

@@ -8,10 +8,10 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.roles.decision import decide
-from polity_cli.consensus.operation import Purpose
-from polity_cli.consensus.tenure import check_role
-from polity_cli.maintenance.pin_checks import unless_pinned
-from polity_cli.operations import uses
+from polity_cli.core.consensus.operation import Purpose
+from polity_cli.core.consensus.tenure import check_role
+from polity_cli.core.operations import uses
+from polity_cli.services.maintenance.pin_checks import unless_pinned
 
 
 @click.command(

@@ -7,11 +7,11 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, Seconds, expand_home_option
 from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.common.terminal import say, status_line
-from polity_cli.consensus.tenure import MAX_TERM
+from polity_cli.core.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
-from polity_cli.guard import guard as guard_module
-from polity_cli.guard import state_file
-from polity_cli.guard.state_file import GuardState
+from polity_cli.roles.guard import guard as guard_module
+from polity_cli.roles.guard import state_file
+from polity_cli.roles.guard.state_file import GuardState
 
 DEFAULT_WAIT_S = 60.0
 

@@ -14,9 +14,9 @@ from polity_cli.cli.common.options import (
     with_options,
 )
 from polity_cli.cli.roles.decision import decide
-from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
-from polity_cli.maintenance.pin_checks import unless_pinned
+from polity_cli.core.consensus.operation import Purpose, Verdict
+from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
+from polity_cli.services.maintenance.pin_checks import unless_pinned
 
 
 @click.command(

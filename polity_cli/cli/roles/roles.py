@@ -10,11 +10,11 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, cached_option, with_options
 from polity_cli.cli.common.repeat import print_changes
 from polity_cli.cli.common.results import holder_and_term, holder_status, sentence
-from polity_cli.client.local import known_roles, tenure_in
-from polity_cli.consensus.drain_marks import drained_in, roles_in
-from polity_cli.consensus.tenure import Tenure
-from polity_cli.transport.port import Node
-from polity_cli.voter.ledger import Ledger
+from polity_cli.core.client.local import known_roles, tenure_in
+from polity_cli.core.consensus.drain_marks import drained_in, roles_in
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.transport.port import Node
+from polity_cli.core.voter.ledger import Ledger
 
 
 @click.command(

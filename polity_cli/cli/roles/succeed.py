@@ -4,7 +4,7 @@ import click
 
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.cli.common.terminal import log_to_terminal, say
-from polity_cli.failover.service import FailoverService
+from polity_cli.roles.failover.service import FailoverService
 from polity_cli.system.signals import StopSignal
 
 

@@ -17,15 +17,15 @@ from polity_cli.cli.common.results import holder_and_term
 from polity_cli.cli.common.terminal import printable, say
 from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.cli.roles.decision import RoleOutcome, decide
-from polity_cli.client.explain import error_of
-from polity_cli.consensus.operation import Purpose, Verdict
-from polity_cli.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
-from polity_cli.maintenance.retry_loop import TIMEOUT_S, RetryLoop
-from polity_cli.maintenance.transfer import (
+from polity_cli.core.client.explain import error_of
+from polity_cli.core.consensus.operation import Purpose, Verdict
+from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name, check_role
+from polity_cli.core.operations.drains import check_unreserved
+from polity_cli.services.maintenance.retry_loop import TIMEOUT_S, RetryLoop
+from polity_cli.services.maintenance.transfer import (
     Transfer,
     TransferRequest,
 )
-from polity_cli.operations.drains import check_unreserved
 from polity_cli.system.clock import Deadline
 
 

@@ -11,21 +11,21 @@ from polity_cli.cli.common.new_node import offer_demo
 from polity_cli.cli.common.options import Command, Location, expand_home_option, seconds_option, with_location
 from polity_cli.cli.common.results import sentence
 from polity_cli.cli.common.terminal import log_to_terminal, status_line
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.local import node_name
-from polity_cli.config.paths import file_of
-from polity_cli.config.settings import Settings
-from polity_cli.config.watch import WatchSettings, check_url
-from polity_cli.consensus.names import composed
-from polity_cli.consensus.tenure import MAX_TERM, Tenure, check_role
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name
+from polity_cli.core.config.paths import file_of
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.config.watch import WatchSettings, check_url
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.tenure import MAX_TERM, Tenure, check_role
+from polity_cli.core.transport.served_serf import check_same_serf
 from polity_cli.errors import SerfUnreachable
+from polity_cli.roles.watch.outbox import RoleChange
+from polity_cli.roles.watch.sinks import LineSink, SinkClosed
+from polity_cli.roles.watch.watcher import run_watcher
+from polity_cli.roles.watch.webhook import read_secrets
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
-from polity_cli.transport.served_serf import check_same_serf
-from polity_cli.watch.outbox import RoleChange
-from polity_cli.watch.sinks import LineSink, SinkClosed
-from polity_cli.watch.watcher import run_watcher
-from polity_cli.watch.webhook import read_secrets
 
 
 @click.command(

@@ -16,22 +16,22 @@ from polity_cli.cli.common.results import FROM_LEDGER, holder_and_term, holder_s
 from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.roles.blocked import note_on_block
 from polity_cli.cli.roles.decision import decide
-from polity_cli.client.addresses import contacts, no_contact
-from polity_cli.client.connect import connect_to_serf
-from polity_cli.client.explain import never_held, paused, why_vacant
-from polity_cli.client.local import known_tenure, stored_name
-from polity_cli.client.session import Session
-from polity_cli.consensus.operation import Purpose
-from polity_cli.consensus.places import ASKER
-from polity_cli.consensus.tenure import PAUSED, Tenure
+from polity_cli.core.client.addresses import contacts, no_contact
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.explain import never_held, paused, why_vacant
+from polity_cli.core.client.local import known_tenure, stored_name
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.operation import Purpose
+from polity_cli.core.consensus.places import ASKER
+from polity_cli.core.consensus.tenure import PAUSED, Tenure
+from polity_cli.core.operations.gate import Caller
+from polity_cli.core.operations.holder_notes import holder_note, note_in_ledger
+from polity_cli.core.operations.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
+from polity_cli.core.operations.waiters import has_voting_ledger
+from polity_cli.core.transport.port import Node
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import NoQuorum, PolityError, RoleTaken, RoleUnfilled, SerfError, Unfit
-from polity_cli.operations.gate import Caller
-from polity_cli.operations.holder_notes import holder_note, note_in_ledger
-from polity_cli.operations.seats import Seat, Seating, check_seats, read_seats, seat_name, seat_names
-from polity_cli.operations.waiters import has_voting_ledger
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import Node
-from polity_cli.voter.ledger import Ledger
 
 _MIN_QUEUE_S = 0.25
 """The minimum wait for the standby list. The quorum's own response time, often 1 ms, is too short."""
@@ -231,8 +231,8 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
 
     Voters of earlier versions never answer, so voters are asked only if a run of this version holds the role.
     """
-    from polity_cli.view.queues import read_queue_view  # noqa: PLC0415 - `who -q` must start quickly
-    from polity_cli.view.standbys import waiting  # noqa: PLC0415 - as above
+    from polity_cli.monitoring.view.queues import read_queue_view  # noqa: PLC0415 - `who -q` must start quickly
+    from polity_cli.monitoring.view.standbys import waiting  # noqa: PLC0415 - as above
 
     with suppress(PolityError):  # the holder is known, and that is the answer
         if not tenure.is_leased and not has_voting_ledger(session, deadline):

@@ -10,19 +10,25 @@ from polity_cli.cli.common.new_node import offer_demo
 from polity_cli.cli.common.options import Options
 from polity_cli.cli.runs import report as run_report
 from polity_cli.cli.runs.frontend import TerminalFrontend
-from polity_cli.client.client import Client
-from polity_cli.config.table_warnings import table_warning
+from polity_cli.core.client.client import Client
+from polity_cli.core.config.table_warnings import table_warning
+from polity_cli.core.operations.seats import check_seats
 from polity_cli.errors import LostElection, OutcomeUnknown, PolityError, SlotTaken
-from polity_cli.operations.seats import check_seats
-from polity_cli.run.command_runs import CommandRuns, RunOutcome, check_machine, leaves_work_undone, result_of
-from polity_cli.run.frontend import not_started
-from polity_cli.run.holding.runner import SupervisedCommand
-from polity_cli.run.reasons import ending_of
-from polity_cli.run.slots.cron import warnings_about
-from polity_cli.run.slots.retries import Attempts, described
-from polity_cli.run.slots.runs import SlotPaused
-from polity_cli.run.spec import RunSpec, slot_name
-from polity_cli.run.work import Ended
+from polity_cli.roles.run.command_runs import (
+    CommandRuns,
+    RunOutcome,
+    check_machine,
+    leaves_work_undone,
+    result_of,
+)
+from polity_cli.roles.run.frontend import not_started
+from polity_cli.roles.run.holding.runner import SupervisedCommand
+from polity_cli.roles.run.reasons import ending_of
+from polity_cli.roles.run.slots.cron import warnings_about
+from polity_cli.roles.run.slots.retries import Attempts, described
+from polity_cli.roles.run.slots.runs import SlotPaused
+from polity_cli.roles.run.spec import RunSpec, slot_name
+from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 
 _FAILURES = (PolityError, Interrupted)

@@ -10,12 +10,12 @@ from polity_cli.cli.common.interruption import Interrupted, Interruption
 from polity_cli.cli.common.options import Location
 from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.client.client import Client
-from polity_cli.client.session import Session
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import Session
 from polity_cli.errors import PolityError
-from polity_cli.run.frontend import Frontend
-from polity_cli.run.held_role import HeldRole
-from polity_cli.run.spec import RunSpec
+from polity_cli.roles.run.frontend import Frontend
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
 

@@ -8,8 +8,8 @@ from click.core import ParameterSource
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Function, SecondsRange, add_options, seconds_option
 from polity_cli.errors import BadInput
-from polity_cli.run.process.checker import matches_own_command_line
-from polity_cli.run.spec import HealthCheck
+from polity_cli.roles.run.process.checker import matches_own_command_line
+from polity_cli.roles.run.spec import HealthCheck
 
 _DEFAULTS = HealthCheck("")
 

@@ -11,8 +11,8 @@ from fcntl import F_GETFL, fcntl
 
 from polity_cli.cli.common import terminal
 from polity_cli.errors import PolityError
-from polity_cli.run.reasons import Cause
-from polity_cli.run.slots.runs import SlotRun
+from polity_cli.roles.run.reasons import Cause
+from polity_cli.roles.run.slots.runs import SlotRun
 from polity_cli.system import files
 
 _PIPE_TIMEOUT_S = 5.0

@@ -34,13 +34,13 @@ from polity_cli.cli.runs.option_groups import (
     grouped,
 )
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
-from polity_cli.consensus.slot import check_slot
+from polity_cli.core.consensus.slot import check_slot
 from polity_cli.errors import BadInput
-from polity_cli.run.process.privileges import renounce
-from polity_cli.run.process.terminal import reserve_terminal_signals
-from polity_cli.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
-from polity_cli.run.slots.cron import slot_of
-from polity_cli.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
+from polity_cli.roles.run.process.privileges import renounce
+from polity_cli.roles.run.process.terminal import reserve_terminal_signals
+from polity_cli.roles.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
+from polity_cli.roles.run.slots.cron import slot_of
+from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
 
 
 class RunCommand(Command):

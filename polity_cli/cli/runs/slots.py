@@ -8,11 +8,11 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import printable, say
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.consensus.tenure import check_role
+from polity_cli.core.operations.reports import cluster_time, read_reports
 from polity_cli.errors import RoleUnfilled, SlotFailed
-from polity_cli.operations.reports import cluster_time, read_reports
-from polity_cli.run.slots.cron import warnings_about
-from polity_cli.run.slots.runs import (
+from polity_cli.roles.run.slots.cron import warnings_about
+from polity_cli.roles.run.slots.runs import (
     SHARED_ROLE_HINT,
     SlotOutcome,
     SlotRun,

@@ -5,11 +5,11 @@ import click
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.units.dropins import inspection
-from polity_cli.units.managed_service import service_of_role
-from polity_cli.units.setup import mirrors
+from polity_cli.services.units.dropins import inspection
+from polity_cli.services.units.managed_service import service_of_role
+from polity_cli.services.units.setup import mirrors
 
 
 @click.command(

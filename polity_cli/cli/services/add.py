@@ -21,25 +21,22 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.services.options import dry_run_option, with_service_definition
-from polity_cli.client.session import Session
-from polity_cli.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.config.environment import variable
-from polity_cli.config.paths import expanded
-from polity_cli.config.settings import environment_warnings
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.config.environment import variable
+from polity_cli.core.config.paths import expanded
+from polity_cli.core.config.settings import environment_warnings
+from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
-from polity_cli.run.spec import RunSpec
-from polity_cli.system.programs import own_program
-from polity_cli.system.signals import STOP_SIGNALS
-from polity_cli.system.systemd import State
-from polity_cli.system.unit_files import FileChanges
-from polity_cli.units import pending_change
-from polity_cli.units.definition import Definition
-from polity_cli.units.dropins import inspection, layout, neighbours
-from polity_cli.units.dropins.package_upgrades import upgrade_risks
-from polity_cli.units.managed_service import ManagedService, SupervisorCommand, unit_named
-from polity_cli.units.pending_change import PendingChange
-from polity_cli.units.resources import starters
-from polity_cli.units.setup import (
+from polity_cli.roles.run.spec import RunSpec
+from polity_cli.services.units import pending_change
+from polity_cli.services.units.definition import Definition
+from polity_cli.services.units.dropins import inspection, layout, neighbours
+from polity_cli.services.units.dropins.package_upgrades import upgrade_risks
+from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand, unit_named
+from polity_cli.services.units.pending_change import PendingChange
+from polity_cli.services.units.resources import starters
+from polity_cli.services.units.setup import (
     admission,
     agent_holder,
     disk_fence,
@@ -52,12 +49,15 @@ from polity_cli.units.setup import (
     rollback,
     uninstall,
 )
-from polity_cli.units.setup.outcome import AddOutcome, AddResult, AdoptionFailed, OutcomeWatcher
-from polity_cli.units.setup.pause_risk import advice_on_pauses
-from polity_cli.units.setup.plan import ApplyMethod, ServicePlan, plan_for
-from polity_cli.units.setup.stop_times import stop_times
-from polity_cli.units.supervisor.adoption import Adoption
-from polity_cli.wire.fence import Fence
+from polity_cli.services.units.setup.outcome import AddOutcome, AddResult, AdoptionFailed, OutcomeWatcher
+from polity_cli.services.units.setup.pause_risk import advice_on_pauses
+from polity_cli.services.units.setup.plan import ApplyMethod, ServicePlan, plan_for
+from polity_cli.services.units.setup.stop_times import stop_times
+from polity_cli.services.units.supervisor.adoption import Adoption
+from polity_cli.system.programs import own_program
+from polity_cli.system.signals import STOP_SIGNALS
+from polity_cli.system.systemd import State
+from polity_cli.system.unit_files import FileChanges
 
 _VARIABLES = Location(
     "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"

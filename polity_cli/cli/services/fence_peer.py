@@ -11,10 +11,10 @@ import click
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Location
-from polity_cli.client.client import Client
-from polity_cli.units.managed_service import SupervisorCommand, service_of_role
-from polity_cli.units.storage.mirror import handler
-from polity_cli.units.storage.mirror.handler import Note
+from polity_cli.core.client.client import Client
+from polity_cli.services.units.managed_service import SupervisorCommand, service_of_role
+from polity_cli.services.units.storage.mirror import handler
+from polity_cli.services.units.storage.mirror.handler import Note
 
 _PEER_IS_OUTDATED = 4
 _REFUSED = 1

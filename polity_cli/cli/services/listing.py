@@ -10,21 +10,21 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, with_options
 from polity_cli.cli.common.terminal import columns, printable
-from polity_cli.client.session import Session
-from polity_cli.consensus.uses import Kind
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.operations.drains import is_drained, seems_drained
+from polity_cli.core.operations.reports import read_reports, remaining_resources
+from polity_cli.core.operations.work_locks import blocking_node
+from polity_cli.core.transport.port import ANSWER_S
+from polity_cli.core.wire.fence import Fence
+from polity_cli.core.wire.report import NodeReport, Origin, Phase, WorkReport
 from polity_cli.errors import PolityError
-from polity_cli.operations.drains import is_drained, seems_drained
-from polity_cli.operations.reports import read_reports, remaining_resources
-from polity_cli.operations.work_locks import blocking_node
-from polity_cli.run.waiting.spread import is_preferred_node
+from polity_cli.monitoring.view.progress import progress_of_report
+from polity_cli.monitoring.view.standbys import why_unfit
+from polity_cli.roles.run.waiting.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import Deadline
-from polity_cli.transport.port import ANSWER_S
-from polity_cli.units.managed_service import ManagedService
-from polity_cli.view.progress import progress_of_report
-from polity_cli.view.standbys import why_unfit
-from polity_cli.wire.fence import Fence
-from polity_cli.wire.report import NodeReport, Origin, Phase, WorkReport
 
 _HEADINGS = "ROLE", "NODE", "LEASE", "FENCE", "MEMBERS", "STATE"
 

@@ -14,14 +14,14 @@ from polity_cli.cli.common.options import (
     max_option,
 )
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
-from polity_cli.operations.seats import check_seats
-from polity_cli.run.spec import Bounds, RunSpec, ServiceSpec
+from polity_cli.core.operations.seats import check_seats
+from polity_cli.core.wire.fence import Fence
+from polity_cli.roles.run.spec import Bounds, RunSpec, ServiceSpec
+from polity_cli.services.units.definition import SHORTEST_LEASE_S, Definition
+from polity_cli.services.units.managed_service import HEALTH_OPTIONS, unit_named
+from polity_cli.services.units.resources.addresses import distinct
+from polity_cli.services.units.setup import admission
 from polity_cli.system.clock import DAY_S
-from polity_cli.units.definition import SHORTEST_LEASE_S, Definition
-from polity_cli.units.managed_service import HEALTH_OPTIONS, unit_named
-from polity_cli.units.resources.addresses import distinct
-from polity_cli.units.setup import admission
-from polity_cli.wire.fence import Fence
 
 _DEFAULT_LEASE_S = 10
 """The shortest lease that hooks can renew."""

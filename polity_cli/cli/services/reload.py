@@ -6,9 +6,9 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option
 from polity_cli.errors import StillWorking
-from polity_cli.units.dropins import inspection
-from polity_cli.units.setup import reloading
-from polity_cli.units.setup.reloading import Reloaded, ReloadResult
+from polity_cli.services.units.dropins import inspection
+from polity_cli.services.units.setup import reloading
+from polity_cli.services.units.setup.reloading import Reloaded, ReloadResult
 
 
 @click.command(

@@ -11,15 +11,15 @@ from polity_cli.cli.common.options import Command, Location, Options, json_optio
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services import add as service_add
 from polity_cli.cli.services.options import dry_run_option
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import Unfit
-from polity_cli.jobs.definition import options_in
+from polity_cli.services.jobs.definition import options_in
+from polity_cli.services.units.definition import Definition
+from polity_cli.services.units.dropins import inspection, layout
+from polity_cli.services.units.setup import disk_fence, uninstall
+from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.system.systemd import UnitFileState, is_down
-from polity_cli.units.definition import Definition
-from polity_cli.units.dropins import inspection, layout
-from polity_cli.units.setup import disk_fence, uninstall
-from polity_cli.units.setup.supervisor_state import state_of
-from polity_cli.wire.fence import Fence
 
 
 @click.command(

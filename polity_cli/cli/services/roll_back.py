@@ -3,7 +3,7 @@
 import click
 
 from polity_cli.cli.common import terminal
-from polity_cli.units.setup import reloading, rollback
+from polity_cli.services.units.setup import reloading, rollback
 
 
 @click.command("roll-back", hidden=True)

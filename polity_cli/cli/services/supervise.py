@@ -8,9 +8,9 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.services.options import with_service_definition
-from polity_cli.run.spec import RunSpec
-from polity_cli.units.definition import Definition
-from polity_cli.units.supervisor import program
+from polity_cli.roles.run.spec import RunSpec
+from polity_cli.services.units.definition import Definition
+from polity_cli.services.units.supervisor import program
 
 
 @click.command(hidden=True)

@@ -9,11 +9,11 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, with_location
+from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput, ElectionAborted, Unfit
-from polity_cli.units.dropins import inspection
-from polity_cli.units.managed_service import ManagedService
-from polity_cli.units.setup import disk_fence, fence_check
-from polity_cli.wire.fence import Fence
+from polity_cli.services.units.dropins import inspection
+from polity_cli.services.units.managed_service import ManagedService
+from polity_cli.services.units.setup import disk_fence, fence_check
 
 
 @click.command(

@@ -11,9 +11,9 @@ from polity_cli.cli.common.options import (
     Options,
     with_options,
 )
-from polity_cli.consensus.tenure import check_role
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput
-from polity_cli.units.setup import unblocking
+from polity_cli.services.units.setup import unblocking
 
 
 @click.command(

@@ -13,14 +13,14 @@ import click
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.cli.common.terminal import print_error, printable, say, write_answer
-from polity_cli.config.agent_warnings import cron_warnings, state_dir_warning
-from polity_cli.config.hidden_file import find_hidden_file
-from polity_cli.config.settings import FEWEST_VOTERS, Settings, load
+from polity_cli.core.config.agent_warnings import cron_warnings, state_dir_warning
+from polity_cli.core.config.hidden_file import find_hidden_file
+from polity_cli.core.config.settings import FEWEST_VOTERS, Settings, load
+from polity_cli.core.transport.presence import ask_presence
+from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
-from polity_cli.transport.presence import ask_presence
-from polity_cli.wire.voter_list_codec import MAX_VOTERS
 
 _COMMAND_HINTS = {
     "stop": "to stop a detached agent, run `polity agent --stop`",

@@ -21,10 +21,10 @@ import click
 from polity_cli.cli.common.interruption import Interrupted
 from polity_cli.cli.common.options import Command
 from polity_cli.cli.common.terminal import say
-from polity_cli.config.http import DEFAULT_PORT
+from polity_cli.core.config.http import DEFAULT_PORT
 from polity_cli.devcluster import DevCluster, DevNode
 from polity_cli.errors import BadInput
-from polity_cli.run.slots.cron import cron_zone, current_datetime
+from polity_cli.roles.run.slots.cron import cron_zone, current_datetime
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.signals import handle_stop_signals

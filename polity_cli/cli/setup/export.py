@@ -8,9 +8,9 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option
+from polity_cli.services.units.dropins import inspection
 from polity_cli.setup.export import add_commands, script
 from polity_cli.setup.not_carried import not_carried
-from polity_cli.units.dropins import inspection
 
 
 @click.command(

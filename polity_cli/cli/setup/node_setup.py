@@ -11,14 +11,14 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.options import Function, add_options, json_option, seconds_option
 from polity_cli.cli.common.voter_list_text import describe_voter_set
-from polity_cli.config.direct import DirectSettings
-from polity_cli.config.http import DEFAULT_PORT as HTTP_PORT
-from polity_cli.consensus.shell import shell_word
+from polity_cli.core.config.direct import DirectSettings
+from polity_cli.core.config.http import DEFAULT_PORT as HTTP_PORT
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.membership.advice import advice_on_voters
+from polity_cli.core.membership.fault_tolerance import advice
+from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.doctor import stop_order
 from polity_cli.errors import Unfit
-from polity_cli.membership.advice import advice_on_voters
-from polity_cli.membership.fault_tolerance import advice
-from polity_cli.membership.voters import VoterListStatus
 from polity_cli.setup import clone, first_run, services
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf

@@ -9,13 +9,13 @@ import click
 
 from polity_cli.cli.common.answer import Answer, report
 from polity_cli.cli.common.options import Command, Location, with_location
-from polity_cli.config.direct import DirectSettings
-from polity_cli.config.serf_handler import state_dir_obstacle
-from polity_cli.config.settings import DEFAULT_RPC_ADDR, Settings
-from polity_cli.config.voter_tag import tag_obstacle
+from polity_cli.core.config.direct import DirectSettings
+from polity_cli.core.config.serf_handler import state_dir_obstacle
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings
+from polity_cli.core.config.voter_tag import tag_obstacle
+from polity_cli.core.voter.serf_handlers import event_handlers
 from polity_cli.errors import PolityError
 from polity_cli.serf.config import read_serf_config
-from polity_cli.voter.serf_handlers import event_handlers
 
 
 @click.command(

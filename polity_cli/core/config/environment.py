@@ -1,0 +1,88 @@
+"""Reads settings from environment variables, and provides their defaults.
+
+The hook imports this module for every Serf query, so it avoids importing the configuration file parsers.
+"""
+
+import os
+import re
+from collections.abc import Mapping
+
+from polity_cli.core.config.paths import expand_home, expanded
+from polity_cli.errors import BadInput
+
+DEFAULT_NAMESPACE = "polity"
+SYSTEM_CONFIG = "/etc/polity/polity.toml"
+_NO_HOME = "/nonexistent"
+"""The home directory that Debian gives to system users who have no home."""
+
+
+def load_for_voter(environ: Mapping[str, str] = os.environ) -> tuple[str, str]:
+    """Return the state directory and the namespace, the only settings that a voter needs.
+
+    Reads the configuration file only if the environment lacks either setting.
+    """
+    state_dir = variable(environ, "POLITY_STATE_DIR")
+    namespace = variable(environ, "POLITY_NAMESPACE")
+    if not state_dir or not namespace:
+        # The handler that `polity serf-config` prints sets both variables, so the hook rarely needs tomllib.
+        from polity_cli.core.config.file import read_config  # noqa: PLC0415
+
+        from_file = read_config(config_path(None, environ)).values
+        state_dir = state_dir or from_file.get("state_dir") or default_state_dir(environ)
+        namespace = namespace or from_file.get("namespace") or DEFAULT_NAMESPACE
+    return expanded(state_dir), check_namespace(namespace)
+
+
+def check_namespace(name: str) -> str:
+    """Return a valid namespace unchanged. The namespace names polity's Serf queries, user events and tag."""
+    if not re.fullmatch(r"[A-Za-z0-9_.-]{1,32}", name):
+        raise BadInput(
+            f"the namespace {name!r} cannot be used",
+            hint="use 1 to 32 letters, digits, '-', '_' or '.', and the same name on every node",
+        )
+    return name
+
+
+def variable(environ: Mapping[str, str], name: str) -> str:
+    """Return the value of an environment variable, or "" if the variable is unset.
+
+    Environment files may leave quotes and Windows line endings in a value. They are stripped, except from a
+    namespace and from the name of an existing file or directory.
+    """
+    value = environ.get(name, "")
+    is_exact = value == unquoted(value) or name == "POLITY_NAMESPACE" or os.path.exists(value)
+    return value if is_exact else unquoted(value)
+
+
+def unquoted(text: str) -> str:
+    """Strip surrounding whitespace, then one pair of surrounding quotes."""
+    text = text.strip()
+    is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1] if is_quoted else text
+
+
+def default_state_dir(environ: Mapping[str, str]) -> str:
+    if os.geteuid() == 0:
+        return "/var/lib/polity"
+    home = environ.get("XDG_STATE_HOME") or expand_home("~/.local/state")
+    if home.startswith("~"):
+        # A user without a home directory can still query the cluster. But a relative path would create a new
+        # ledger, and thus another voter, in every directory in which the user runs a command.
+        home = _NO_HOME
+    return os.path.join(home, "polity")
+
+
+def config_path(option: str | None, environ: Mapping[str, str]) -> str:
+    """Return the path of the configuration file, or "" if there is no file. `option` is `--config`."""
+    if named := option or variable(environ, "POLITY_CONFIG"):
+        return expanded(named)
+    for path in (SYSTEM_CONFIG, user_config_path(environ)):
+        if os.path.exists(path):
+            return expanded(path)
+    return ""
+
+
+def user_config_path(environ: Mapping[str, str]) -> str:
+    """Return the path of the user's own configuration file, which applies only if SYSTEM_CONFIG is absent."""
+    home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
+    return os.path.join(home, "polity", "polity.toml")

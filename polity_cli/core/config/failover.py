@@ -1,0 +1,105 @@
+"""Parses the [roles.NAME] tables, which configure what this node does when a role's holder is gone."""
+
+from collections import Counter
+from typing import NamedTuple
+
+from polity_cli.core.config.duration import duration_setting
+from polity_cli.core.config.file import locate, setting_error
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.tenure import check_role
+from polity_cli.errors import BadConfiguration, BadInput
+
+DEFAULT_DELAY_S = 60.0
+"""The default `takeover_delay`.
+
+It is longer than a `polity run` command with default limits keeps running after its node loses the quorum.
+"""
+MAX_PRIORITY = 100
+
+_COMMAND = "a command, either a list of arguments or a string for /bin/sh"
+# For each key: what its value must be, and an example.
+_KEYS = {
+    "candidate": ("true or false", "candidate = true"),
+    "recall": ("true or false", "recall = true"),
+    "priority": (f"a whole number from 0 to {MAX_PRIORITY}", "priority = 1"),
+    "only_if": (_COMMAND, 'only_if = ["/usr/local/bin/is-fit", "--now"]'),
+}
+_DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
+"""The minimum of each duration, in seconds."""
+_KEYS_SHARED_WITH_RUN = {"only_if", "only_if_timeout", "priority"}
+
+
+class FailoverPolicy(NamedTuple):
+    """The settings in one [roles.ROLE] table. All fields but the first and the last are keys of that table.
+
+    `may_be_for_runs` is true if the table has only keys that `polity run` also uses. Such a table may be
+    meant to order standbys, rather than to make this node a candidate.
+    """
+
+    role: str
+    candidate: bool = True
+    recall: bool = True
+    takeover_delay: float = DEFAULT_DELAY_S
+    priority: int = 0
+    only_if: tuple[str, ...] = ()
+    only_if_timeout: float = 5.0
+    may_be_for_runs: bool = False
+
+
+def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
+    """Return the policy of each table, in the order of the file at `path`. Raises BadConfiguration."""
+    # Identical tables are merged: earlier versions needed a table for each Unicode form of a name.
+    policies = tuple(dict.fromkeys(_parse_policy(role, table, path) for role, table in tables.items()))
+    for role, count in Counter(policy.role for policy in policies).items():
+        if count > 1:
+            raise BadConfiguration(
+                f"in {path}, there are two [roles.{role}] tables",
+                hint="their names look alike but use different Unicode forms: remove one table",
+            )
+    return policies
+
+
+def _parse_policy(role: str, table: object, path: str) -> FailoverPolicy:
+    name = f"roles.{role}"
+    try:
+        check_role(role)
+    except BadInput as error:
+        raise setting_error(path, name, f"[{name}] is invalid: {error}", error.hint) from None
+    if not isinstance(table, dict):
+        line = "[roles.NAME], with the role's name," if role in (*_KEYS, *_DURATIONS) else f"[{name}]"
+        raise setting_error(path, name, f"{name} must be a table", f"write {line} on a line of its own")
+    values = dict(table)
+    for key, value in table.items():
+        setting = f"{name}.{key}"
+        if key not in (*_KEYS, *_DURATIONS):
+            hint = f"known settings in [roles.NAME]: {', '.join((*_KEYS, *_DURATIONS))}"
+            if isinstance(value, dict):
+                hint = f'write [roles."{role}.{key}"] if that is the name of the role'
+            raise setting_error(path, setting, f"there is an unknown setting {setting!r}", hint)
+        if key in _DURATIONS:
+            values[key] = duration_setting(locate(path, setting), setting, value, _DURATIONS[key])
+        elif not _is_valid(key, value):
+            expected, example = _KEYS[key]
+            raise setting_error(
+                path, setting, f"{setting} must be {expected}, not {value!r}", f"write {example}"
+            )
+    if "only_if" in values:
+        command = values["only_if"]
+        values["only_if"] = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
+    # A node that is not a candidate recalls a role only if its table says so.
+    values.setdefault("recall", values.get("candidate", True))
+    may_be_for_runs = bool(table) and table.keys() <= _KEYS_SHARED_WITH_RUN
+    return FailoverPolicy(composed(role), may_be_for_runs=may_be_for_runs)._replace(**values)
+
+
+def _is_valid(key: str, value: object) -> bool:
+    match key:
+        case "candidate" | "recall":
+            return isinstance(value, bool)
+        case "priority":
+            return type(value) is int and 0 <= value <= MAX_PRIORITY
+        case _:
+            args = value if isinstance(value, list) else [value]
+            if not args or not all(isinstance(arg, str) and "\0" not in arg for arg in args):
+                return False
+            return bool(value.strip() if isinstance(value, str) else args[0])

@@ -1,0 +1,218 @@
+"""Reads the configuration file, and reports each error with its line and a hint.
+
+The file may be in UTF-8 or UTF-16, with or without a byte-order mark, and with any system's line endings.
+"""
+
+import os
+import re
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from polity_cli.core.config.paths import expand_home, is_in_use
+from polity_cli.core.consensus.names import invisible_in
+from polity_cli.errors import BadConfiguration
+from polity_cli.hints import option_or_variable
+from polity_cli.system.text import decoded
+
+_KEYS = (
+    "rpc_addr",
+    "rpc_auth_file",
+    "rpc_user",
+    "state_dir",
+    "namespace",
+    "zone",
+    "log_level",
+    "watchdog_device",
+)
+_TABLES = ("voters", "direct", "http", "watch", "notify", "roles")
+_VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s", "max_voters")
+
+# For a line that tomllib rejects, the first pattern that matches supplies the hint.
+_SYNTAX_HINTS = (
+    ("^```", "remove the lines with ```, which mark a code block in Markdown"),
+    (r"^\s*(;|//)", "start a comment with #"),
+    (
+        "[\u2018-\u201e\u00ab\u00bb]|= *[`\u00b4]",
+        "the line has typographic quotes; write straight ones",
+    ),
+    (r"(?a)^\s*\[[\w.-]+[^]\w.\"'-]", 'put this name in quotes: [roles."my job"]'),
+    (r"^[^=#]*:", 'write an equals sign between key and value: key = "text"'),
+    (r";\s*$", "remove the semicolon at the end"),
+    (r"=\s*(?i:yes|no|on|off|true|false)\s*(#|$)", "write true or false, in lower case"),
+    (r"""=\s*("[^"]*|'[^']*)$""", "a quote is missing at the end"),
+    (r'=\s*"[^"]*\\', "the line has a backslash: write a path with /"),
+    (r"=\s*\d+,\d", "write a decimal point: 1.5"),
+    (r"=\s*0\d", "write the number without a leading zero"),
+    (r"=\s*\[?\s*[A-Za-z/~]", 'put strings in quotes: key = "text"'),
+    (r"=\s*\d+\s*[A-Za-z%]", 'put a value with a unit in quotes: key = "5m"'),
+)
+_DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
+
+MAX_DEPTH = 32
+"""The limit on nested brackets, and on the dots in a key. No setting needs more than a few.
+
+tomllib recurses for each bracket, and its time grows with the square of a key's dots.
+"""
+_TOKEN = r"""(?sx)
+    "{3} (?: \\. | [^\\] )*? (?: "{3,5} | \\?\Z ) | '{3} .*? (?: '{3,5} | \Z )   # multi-line strings
+    | " (?: \\. | [^"\\\n] )*+ "? | ' [^'\n]* '?                              # other strings
+    | \# [^\n]*                                                              # comments
+    | [][{}.,=\n]
+"""
+
+
+class ConfigFile(NamedTuple):
+    """The top-level settings of a configuration file, and its tables, whose values are not validated yet."""
+
+    values: dict[str, str]
+    tables: dict[str, dict[str, object]]
+
+
+def read_config(path: str) -> ConfigFile:
+    """Read the configuration file. An empty `path` means that there is no file. Raises BadConfiguration."""
+    document = _read_toml(path) if path else {}
+    tables: dict[str, dict[str, object]] = {}
+    for name in _TABLES:
+        if name not in document:
+            continue
+        table = document.pop(name)
+        if not isinstance(table, dict):
+            line = "[roles.NAME]" if name == "roles" else f"[{name}]"
+            raise setting_error(path, name, f"{name} must be a table", f"write {line} on a line of its own")
+        tables[name] = table
+    hint = (
+        f"known settings: {', '.join(_KEYS)}; in [voters]: {', '.join(_VOTERS_KEYS)}; "
+        "the tables [direct], [http], [notify], [watch] and [roles.NAME]"
+    )
+    check_keys(path, "", document, _KEYS, hint)
+    check_keys(path, "voters", tables.get("voters", {}), _VOTERS_KEYS, hint)
+    values: dict[str, str] = {}
+    for key, value in document.items():
+        if not isinstance(value, str) or not value:
+            raise setting_error(path, key, f"{key} must be a string", f'write {key} = "..."')
+        values[key] = resolve_path(path, value) if key in ("state_dir", "rpc_auth_file") else value
+    return ConfigFile(values, tables)
+
+
+def read_text(path: str) -> str:
+    """Return the text of a file. Raises OSError, and UnicodeDecodeError for other encodings."""
+    with open(path, "rb") as file:
+        return decoded(file.read())
+
+
+def _read_toml(path: str) -> dict[str, object]:
+    try:
+        text = read_text(path)
+    except OSError as error:
+        raise BadConfiguration(
+            f"cannot read the configuration file {path}: {error.strerror}",
+            hint="check its permissions, or choose another file "
+            + option_or_variable("with", "config", for_library="with POLITY_CONFIG"),
+        ) from error
+    except UnicodeDecodeError as error:
+        if not re.sub(rb"#[^\r\n]*", b"", error.object).strip():
+            return {}  # a file with only comments may have any encoding
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise BadConfiguration(
+            f"the configuration file {path} is not valid TOML: line {line} is not in UTF-8",
+            hint="save the file as plain text, in UTF-8",
+        ) from None
+    if not text and not os.path.isfile(path) and not os.path.samefile(path, os.devnull):
+        raise BadConfiguration(
+            f"the configuration {path} is empty: it may be a pipe that was read before",
+            hint="save the configuration in a file",
+        )
+    _check_depth(path, text)
+    import tomllib  # noqa: PLC0415 - slows every command, and elections need no configuration file
+
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        match = re.search(r"at line (\d+)", str(error))
+        lines = text.rstrip().split("\n")
+        reason = str(error).replace("at end of document", f"at the end of line {len(lines)}")
+        raise BadConfiguration(
+            f"the configuration file {path} is not valid TOML: {reason}",
+            hint="the same name appears twice: remove the duplicate"
+            if "overwrite" in str(error) or "twice" in str(error)
+            else _syntax_hint(lines[int(match[1]) - 1] if match else lines[-1]),
+        ) from None
+    except ValueError:  # Python refuses to convert thousands of digits
+        raise BadConfiguration(
+            f"the configuration file {path} contains a number that is too long", hint="shorten that number"
+        ) from None
+
+
+def _check_depth(path: str, text: str) -> None:
+    """Raise BadConfiguration if the text exceeds MAX_DEPTH, not counting its strings and comments."""
+    brackets = dots = 0
+    for match in re.finditer(_TOKEN, text):
+        token = match[0]
+        if token in ("[", "{"):
+            brackets += 1
+        elif token in ("]", "}"):
+            brackets -= 1
+        elif token == ".":
+            dots += 1
+        elif token in (",", "=", "\n"):
+            dots = 0
+        if max(brackets, dots) > MAX_DEPTH:
+            line = text.count("\n", 0, match.start()) + 1
+            raise BadConfiguration(
+                f"the configuration file {path} is nested too deeply in line {line}: the limit is "
+                f"{MAX_DEPTH} levels of brackets, or {MAX_DEPTH} dots in a key",
+                hint=_DEFAULT_SYNTAX_HINT,
+            )
+
+
+def locate(path: str, key: str) -> str:
+    """Return the location of a setting, such as `/etc/polity/polity.toml, line 4`, or else only the path.
+
+    `key` is the full dotted name, such as `roles.backup.priority`.
+    """
+    if not os.path.isfile(path):
+        return path  # a pipe can be read only once
+    table = ""
+    try:
+        lines = read_text(path).split("\n")
+    except (OSError, UnicodeDecodeError):
+        return path
+    for number, line in enumerate(lines, 1):
+        header = re.match(r"\s*\[+\s*(.+?)\s*\]+\s*(#.*)?$", line)
+        name = re.match(r"""\s*(["']?)([^=]+?)\1\s*=""", line)
+        if header:
+            table = re.sub(r"""["']""", "", header[1])
+        current_key = table if header else f"{table}.{name[2]}".lstrip(".") if name else ""
+        if key == current_key or (header and table.startswith(f"{key}.")):
+            return f"{path}, line {number}"
+    return path
+
+
+def setting_error(path: str, key: str, message: str, hint: str) -> BadConfiguration:
+    """Return the error for an invalid setting in the file at `path`. `key` is the full dotted name."""
+    return BadConfiguration(f"in {locate(path, key)}, {message}", hint=hint)
+
+
+def check_keys(path: str, name: str, table: Iterable[str], known: Collection[str], hint: str) -> None:
+    """Raise BadConfiguration if the table [name] has an unknown key. An empty `name` is the top level."""
+    for key in table:
+        if key not in known:
+            setting = f"{name}.{key}" if name else key
+            raise setting_error(path, setting, f"there is an unknown setting {setting!r}", hint)
+
+
+def resolve_path(config: str, value: str) -> str:
+    """Resolve a path setting relative to the file `config`, after stripping whitespace and expanding `~`.
+
+    Earlier versions resolved the literal value relative to the current directory. If a file or ledger exists
+    only at that old location, it stays in use.
+    """
+    path = os.path.join(os.path.dirname(os.path.abspath(config)), expand_home(value.strip()))
+    return value if is_in_use(value) and not is_in_use(path) else path
+
+
+def _syntax_hint(line: str) -> str:
+    invisible = invisible_in(line)
+    if invisible is not None:
+        return f"the line contains an invisible character, {invisible}: retype the line"
+    return next((hint for pattern, hint in _SYNTAX_HINTS if re.search(pattern, line)), _DEFAULT_SYNTAX_HINT)

@@ -1,0 +1,244 @@
+"""Combines options, environment variables and the configuration file, in that order of precedence."""
+
+import os
+import re
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from polity_cli.core.config.direct import DirectSettings, direct_settings
+from polity_cli.core.config.duration import duration_setting
+from polity_cli.core.config.environment import (
+    DEFAULT_NAMESPACE,
+    check_namespace,
+    config_path,
+    default_state_dir,
+    unquoted,
+    variable,
+)
+from polity_cli.core.config.failover import FailoverPolicy, failover_policies
+from polity_cli.core.config.file import locate, read_config, read_text, setting_error
+from polity_cli.core.config.http import HttpSettings, http_settings
+from polity_cli.core.config.notify import NotifySettings, notify_settings
+from polity_cli.core.config.paths import expanded
+from polity_cli.core.config.watch import WatchSettings, watch_settings
+from polity_cli.core.consensus.names import as_seen, composed
+from polity_cli.core.consensus.voter_change import MOST_VOTERS
+from polity_cli.errors import BadConfiguration, BadInput
+
+DEFAULT_RPC_ADDR = "127.0.0.1:7373"
+DEFAULT_LOG_LEVEL = "info"
+FEWEST_VOTERS = 3
+"""The size of the smallest voter list that tolerates a failure."""
+_MAX_ZONE_LENGTH = 63
+"""The limit of a Kubernetes label, from which the name of a zone is often taken."""
+_LOG_LEVELS = ("debug", "info", "warning", "error")
+"""A copy of the levels in `system/log.py`, which the hook must not import for each event."""
+
+# The keys of the configuration file, and the environment variables that override them.
+_VARIABLES = {
+    "rpc_addr": "SERF_RPC_ADDR",
+    "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
+    "rpc_user": "POLITY_RPC_USER",
+    "state_dir": "POLITY_STATE_DIR",
+    "namespace": "POLITY_NAMESPACE",
+    "zone": "POLITY_ZONE",
+}
+
+
+class ReconcileSettings(NamedTuple):
+    """The settings for automatic changes to the voter list (`membership/policy.py`).
+
+    A `tend_every_s` of 0 disables them. If `strike_failed_after_s` is None, failed voters stay on the list.
+    The two grace periods apply to replaceable voters only if the user has set them, as `explicit` records.
+    """
+
+    tend_every_s: float = 20.0
+    leave_grace_s: float = 900.0
+    strike_failed_after_s: float | None = None
+    max_voters: int = 5
+    explicit: frozenset[str] = frozenset()
+
+
+class Settings(NamedTuple):
+    """All settings. `rpc_auth` is the token for Serf's RPC, and `rpc_auth_file` the path of its file.
+
+    `config` is the path of the configuration file that was read, or None. `watch`, `direct` and `http` come
+    from the tables of the same names, and are None if the table is absent; for `direct` that means the
+    defaults. `roles` has an entry for each table [roles.NAME]. `rpc_user` is the user that Serf runs as.
+    `log_level` is that of the file; `system/log.py` lets POLITY_LOG_LEVEL override it.
+    """
+
+    rpc_addr: str
+    rpc_auth: str | None
+    state_dir: str
+    namespace: str
+    config: str | None
+    rpc_auth_file: str | None = None
+    reconcile: ReconcileSettings = ReconcileSettings()
+    watch: WatchSettings | None = None
+    roles: tuple[FailoverPolicy, ...] = ()
+    direct: DirectSettings | None = None
+    http: HttpSettings | None = None
+    rpc_user: str | None = None
+    notify: NotifySettings | None = None
+    log_level: str = DEFAULT_LOG_LEVEL
+    zone: str = ""
+
+    def failover_of(self, role: str) -> FailoverPolicy | None:
+        """Return the policy in the table [roles.ROLE], or None if the role has no table."""
+        return next((policy for policy in self.roles if policy.role == composed(role)), None)
+
+    def misspelt_table(self, role: str) -> str | None:
+        """If `role` has no table, return a table's role that differs only in case or invisible characters."""
+        alike = (policy.role for policy in self.roles if policy.role.lower() == as_seen(role).lower())
+        return next(alike, None) if self.failover_of(role) is None else None
+
+
+def load(
+    *,
+    rpc_addr: str | None = None,
+    rpc_auth_file: str | None = None,
+    state_dir: str | None = None,
+    namespace: str | None = None,
+    config: str | None = None,
+    zone: str | None = None,
+    environ: Mapping[str, str] = os.environ,
+) -> Settings:
+    """Return the settings for these options. Raises BadConfiguration and BadInput."""
+    options = {
+        "rpc_addr": rpc_addr,
+        "rpc_auth_file": rpc_auth_file,
+        "state_dir": state_dir,
+        "namespace": namespace,
+        "zone": zone,
+    }
+    path = config_path(config, environ)
+    from_file, tables = read_config(path)
+    for key, check in ("namespace", check_namespace), ("zone", check_zone):
+        if key in from_file:
+            try:
+                check(from_file[key])
+            except BadInput as error:
+                raise setting_error(path, key, str(error), error.hint) from None
+    values = {
+        key: options.get(key) or variable(environ, name) or from_file.get(key)
+        for key, name in _VARIABLES.items()
+    }
+    token_file = expanded(values["rpc_auth_file"] or "") or None
+    return Settings(
+        rpc_addr=(values["rpc_addr"] or DEFAULT_RPC_ADDR).strip(),
+        rpc_auth=_read_token(rpc_auth_file, token_file, environ),
+        rpc_auth_file=token_file,
+        rpc_user=values["rpc_user"],
+        state_dir=expanded(values["state_dir"] or default_state_dir(environ)),
+        namespace=check_namespace(values["namespace"] or DEFAULT_NAMESPACE),
+        config=path or None,
+        reconcile=_reconcile_settings(tables.get("voters", {}), path, environ),
+        direct=direct_settings(tables["direct"], path) if "direct" in tables else None,
+        http=http_settings(tables["http"], path) if "http" in tables else None,
+        watch=watch_settings(tables["watch"], path) if "watch" in tables else None,
+        notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
+        roles=failover_policies(tables.get("roles", {}), path),
+        log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), path),
+        zone=check_zone(values["zone"] or ""),
+    )
+
+
+def check_zone(name: str) -> str:
+    """Return `name`, or raise BadInput. An empty name means that the node is in no zone."""
+    if name and (len(name) > _MAX_ZONE_LENGTH or not re.fullmatch(r"[A-Za-z0-9_.:/-]+", name)):
+        shown = name if len(name) <= _MAX_ZONE_LENGTH else f"{name[:_MAX_ZONE_LENGTH]}..."
+        raise BadInput(
+            f"{shown!r} is not a valid zone name",
+            hint=f"use up to {_MAX_ZONE_LENGTH} letters, digits and -_.:/ as in POLITY_ZONE=eu-west-1a",
+        )
+    return name
+
+
+def has_roles(environ: Mapping[str, str] = os.environ) -> bool:
+    """Return whether the configuration file has any table [roles.NAME]."""
+    return bool(read_config(config_path(None, environ)).tables.get("roles"))
+
+
+def is_candidate(role: str, environ: Mapping[str, str] = os.environ) -> bool:
+    """Return whether the table [roles.ROLE] makes this node a candidate, without validating the table."""
+    tables = read_config(config_path(None, environ)).tables.get("roles", {})
+    return any(
+        isinstance(table, dict) and table.get("candidate", True) is not False
+        for name, table in tables.items()
+        if composed(name) == composed(role)
+    )
+
+
+def environment_warnings(settings: Settings, subject: str) -> list[str]:
+    """Return a warning for each variable that this process uses, but that a unit or a cron line will lack."""
+    warnings = []
+    if os.environ.get("SERF_RPC_AUTH") and not settings.rpc_auth_file:
+        warnings.append(
+            f"{subject} does not inherit SERF_RPC_AUTH from your shell. Set rpc_auth_file in polity.toml"
+        )
+    if os.environ.get("POLITY_RPC_USER") and "rpc_user" not in read_config(settings.config or "").values:
+        warnings.append(
+            f"{subject} does not inherit POLITY_RPC_USER from your shell. Set rpc_user in polity.toml"
+        )
+    return warnings
+
+
+def namespace_option(namespace: str) -> str:
+    """Return the `--namespace` option for a command in a hint, or "" for the default namespace."""
+    return "" if namespace == DEFAULT_NAMESPACE else f" --namespace {namespace}"
+
+
+def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[str, str]) -> ReconcileSettings:
+    """Return the table [voters]; POLITY_TEND overrides its `tend_every_s`."""
+    override = variable(environ, "POLITY_TEND")
+    if override:
+        table = {**table, "tend_every_s": override}
+    max_voters = table.get("max_voters", ReconcileSettings().max_voters)
+    if not isinstance(max_voters, int) or not FEWEST_VOTERS <= max_voters <= MOST_VOTERS:
+        text = f"max_voters must be a whole number from {FEWEST_VOTERS} to {MOST_VOTERS}"
+        raise setting_error(path, "voters.max_voters", text, "write max_voters = 5, without quotes")
+    durations = {}
+    for key, value in table.items():
+        if key == "max_voters":
+            continue
+        source = "POLITY_TEND" if override and key == "tend_every_s" else locate(path, f"voters.{key}")
+        durations[key] = duration_setting(source, key, value)
+    remove_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
+    explicit = frozenset(table.keys() & {"leave_grace_s", "strike_failed_after_s"})
+    return ReconcileSettings(
+        strike_failed_after_s=remove_after_s, max_voters=max_voters, explicit=explicit, **durations
+    )
+
+
+def _log_level(name: str, path: str) -> str:
+    """Return the name of a level in lower case. Raises BadConfiguration."""
+    if name.lower() not in _LOG_LEVELS:
+        hint = f"use one of {', '.join(_LOG_LEVELS)}"
+        raise setting_error(path, "log_level", f"{name!r} is not a valid log level", hint)
+    return name.lower()
+
+
+def _read_token(option: str | None, path: str | None, environ: Mapping[str, str]) -> str | None:
+    """Return the RPC token: from the option's file, else from SERF_RPC_AUTH, else from `path`."""
+    if not option and environ.get("SERF_RPC_AUTH"):
+        return environ["SERF_RPC_AUTH"]
+    if not path:
+        return None
+
+    try:
+        token = unquoted(read_text(path))
+    except (OSError, UnicodeDecodeError) as error:
+        raise BadConfiguration(
+            f"cannot read Serf's RPC token from {path}: {error}",
+            hint="the file must contain only the token, on one line, and this user must be able to read it. "
+            "Other users can set SERF_RPC_AUTH instead",
+        ) from error
+    if not token:
+        raise BadConfiguration(f"the file with Serf's RPC token is empty: {path}")
+    if "\n" in token:
+        raise BadConfiguration(
+            f"the file with Serf's RPC token has several lines: {path}",
+            hint="write only the token into the file: the value of `rpc_auth` in Serf's configuration",
+        )
+    return token

@@ -1,0 +1,262 @@
+"""Defines `Tenure`, the value stored in a role's register, and validates role names.
+
+The chosen tenures of a role form a chain: vacant term 0, held term 1, vacant term 2, and so on. Each tenure
+names the claim of its predecessor (`after`), so that a late operation can find out who had the previous term.
+A tenure with a holder also carries the other fields of the vacancy that it fills. So a proposer that sees
+only votes for the tenure can restore that vacancy exactly as it was decided.
+
+A transfer skips a term: it fills a vacancy that never exists, like a recall and an election in one step.
+Forgetting a role also skips a term, as if the role had been filled and emptied.
+"""
+
+from typing import NamedTuple
+
+from polity_cli.core.consensus.ballot import ID_BYTES
+from polity_cli.core.consensus.names import invisible_in
+from polity_cli.core.consensus.slot import NO_SLOT, is_after
+from polity_cli.errors import BadInput
+
+MAX_ROLE_BYTES = 128
+MAX_SEATS = 64
+MAX_NODE_BYTES = 128
+MAX_TERM = 2**62
+MAX_REASON_BYTES = 100
+
+VOTER_LIST = ""
+"""The name of the register that decides the membership records. No role can have this name."""
+
+FORGOTTEN = bytes(4)
+"""The prefix of the claim in the vacancy of a forgotten role."""
+NO_CLAIM = bytes(ID_BYTES)
+"""The claim of the vacancy at a horizon (`horizon.py`), which no operation made."""
+LEASED = b"\xa7run"
+"""The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
+PINNED = b"\xa7pin"
+"""The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
+EXITED = b"\xa7ex"
+"""The claim prefix of a vacancy after a command that exited by itself. The exit code follows it."""
+_OLD_TERM_BYTES = 4
+"""The claim of a holder that a rescue has carried over ends with this many bytes of its original term."""
+PAUSED = "(paused)"
+"""The holder of a paused role."""
+
+
+class Tenure(NamedTuple):
+    """A period in which one node holds a role, or the role is vacant.
+
+    Attributes:
+        term: The fencing token. It increases with each change of the role.
+        holder: The name of the node, or None if the role is vacant.
+        claim: The ID of the operation that created the tenure.
+        after: The claim of the previous tenure. If there is a holder, the previous vacancy's `after` follows.
+        released: True for a vacancy that the holder created after its commands had stopped, and for the
+            tenure that fills such a vacancy.
+        slot: The newest slot that the role has used. It can advance after the tenure is decided, just before
+            its command starts.
+        after_slot: The newest slot before this tenure.
+    """
+
+    term: int
+    holder: str | None
+    claim: bytes
+    after: bytes = b""
+    slot: str = NO_SLOT
+    after_slot: str = NO_SLOT
+    released: bool = False
+
+    @property
+    def is_vacant(self) -> bool:
+        return self.holder is None
+
+    @property
+    def is_paused(self) -> bool:
+        return self.holder == PAUSED
+
+    @property
+    def is_forgotten(self) -> bool:
+        """True for the vacancy of a role that was forgotten, and that no node has held since."""
+        return self.holder is None and self.claim.startswith(FORGOTTEN)
+
+    @property
+    def is_leased(self) -> bool:
+        """True if another node may take the role over once the holder's lease has expired."""
+        return self.holder is not None and self.claim.startswith(LEASED)
+
+    @property
+    def is_pinned(self) -> bool:
+        """True for the work lock of a pinned service, and for a role's request for a disk pin.
+
+        Earlier versions see a tenure that never expires.
+        """
+        return self.holder is not None and self.claim.startswith(PINNED)
+
+    @property
+    def ends_pin(self) -> bool:
+        """True for a work lock's tenure that was created by an unpin."""
+        is_after_pin = self.claim_before == self.claim and self.after[ID_BYTES:].startswith(PINNED)
+        return self.holder is not None and is_after_pin and not self.is_pinned
+
+    @property
+    def exit_code(self) -> int | None:
+        """The exit code of the last command, if this vacancy began because it exited by itself.
+
+        Unlike a reason in the log, the code survives when the voters are replaced. Jobs and services of
+        earlier versions do not record a code.
+        """
+        return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
+
+    @property
+    def is_of_a_run(self) -> bool:
+        """Like `is_leased`, but also recognises `polity run` of an earlier version, if it had a lease.
+
+        Those versions do not mark their tenures. But a process that has used a slot cannot have been started
+        with --keep.
+        """
+        return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
+
+    @property
+    def is_unused(self) -> bool:
+        """True if no node has held the role since it was forgotten, or ever."""
+        return self.is_forgotten or not self.term
+
+    @property
+    def is_initial(self) -> bool:
+        """True for the vacancy in which every new role starts. After a rescue, its term can be above 0."""
+        return not self.term or self.claim == NO_CLAIM
+
+    @property
+    def is_rescued(self) -> bool:
+        """True if a rescue has carried this holder over."""
+        return self.holder is not None and self.after == self.claim
+
+    def is_rescued_from(self, term: int) -> bool:
+        """Return whether this continues the tenure that had `term` before one or more rescues."""
+        return self.is_rescued and self.claim.endswith(_term_suffix(term))
+
+    def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
+        """Return the tenure in which `node` fills this vacancy, optionally for a slot."""
+        after = self.claim + self.after
+        return Tenure(self.term + 1, node, claim, after, slot or self.slot, self.slot, self.released)
+
+    def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> "Tenure":
+        """Return the vacancy that follows this tenure. `spares_slot` frees the slot that it used."""
+        slot = self.after_slot if spares_slot else self.slot
+        return Tenure(self.term + 1, None, claim, self.claim, slot, released=released)
+
+    def transferred(self, node: str, claim: bytes) -> "Tenure":
+        """Return the tenure two terms later, in which `node` holds the role with no vacancy in between."""
+        return self.emptied(claim).filled_by(node, claim)
+
+    def forgotten(self, claim: bytes) -> "Tenure":
+        """Return the vacancy two terms later that marks the role as forgotten."""
+        return Tenure(self.term + 2, None, claim, claim, self.slot, released=self.released)
+
+    def vacancy_before(self) -> "Tenure":
+        """Return the vacancy that this tenure fills."""
+        after = self.after[ID_BYTES:]
+        return Tenure(self.term - 1, None, self.claim_before, after, self.after_slot, released=self.released)
+
+    @property
+    def claim_before(self) -> bytes:
+        """The claim of the previous tenure; empty for the first vacancy, or if it is not known."""
+        return self.after[:ID_BYTES]
+
+    def has_had(self, slot: str) -> bool:
+        """Return whether this slot or a later one was already used. This is False for NO_SLOT."""
+        return slot != NO_SLOT and not is_after(slot, self.slot)
+
+    def __str__(self) -> str:
+        return f"term {self.term} vacant" if self.holder is None else f"term {self.term} {self.holder}"
+
+
+VACANT = Tenure(0, None, b"")
+"""The tenure of a role that has never had an election."""
+
+
+def forgetting_claim(claim: bytes) -> bytes:
+    """Turn a random claim into the claim of an operation that forgets a role."""
+    return FORGOTTEN + claim[len(FORGOTTEN) :]
+
+
+def leased_claim(claim: bytes) -> bytes:
+    """Turn a random claim into the claim of a tenure that needs its lease."""
+    return LEASED + claim[len(LEASED) :]
+
+
+def marked_claim(claim: bytes, mark: bytes) -> bytes:
+    """Turn a random claim into one that begins with `mark`."""
+    return mark + claim[len(mark) :]
+
+
+def exited_claim(claim: bytes, code: int) -> bytes:
+    """Turn a random claim into the claim of the vacancy after a command that exited with this code."""
+    return EXITED + bytes([code]) + claim[len(EXITED) + 1 :]
+
+
+def rescued_claim(claim: bytes, old: Tenure) -> bytes:
+    """Turn a claim into that of the tenure in which a rescue carries over the holder of `old`."""
+    suffix = old.claim[-_OLD_TERM_BYTES:] if old.is_rescued else _term_suffix(old.term)
+    return claim[:-_OLD_TERM_BYTES] + suffix
+
+
+def _term_suffix(term: int) -> bytes:
+    return term.to_bytes(ID_BYTES, signed=True)[-_OLD_TERM_BYTES:]
+
+
+def check_name(name: str, what: str, max_bytes: int) -> str:
+    """Return `name` unchanged, or raise BadInput, which says what is wrong with it."""
+    try:
+        size = len(name.encode())
+    except UnicodeEncodeError:
+        raise BadInput(
+            f"the {what} is not valid UTF-8: {name!a}",
+            hint="use a UTF-8 locale, or plain ASCII letters",
+        ) from None
+    if not size:
+        raise BadInput(f"the {what} is empty", hint=f"use a name of 1 to {max_bytes} bytes, such as 'backup'")
+    if size > max_bytes:
+        raise BadInput(
+            f"the {what} is {size} bytes long, but the maximum is {max_bytes}: {name[:40]!r}...",
+            hint="choose a shorter name",
+        )
+    if any(c < " " or "\x7f" <= c <= "\x9f" for c in name):
+        raise BadInput(
+            f"the {what} contains a control character: {name!r}",
+            hint="a name may contain letters, digits, punctuation and spaces, but no newlines or tabs",
+        )
+    if name != name.strip():
+        which = invisible_in(name[0]) or invisible_in(name[-1])
+        raise BadInput(
+            f"the {what} begins or ends with whitespace{f', {which}' if which else ''}: {name!r}",
+            hint="remove the leading or trailing whitespace",
+        )
+    return name
+
+
+def check_role(name: str) -> str:
+    """Return the role name unchanged, or raise BadInput if it is invalid."""
+    return check_name(name, "role name", MAX_ROLE_BYTES)
+
+
+def check_visible(name: str, what: str) -> str:
+    """Return the name unchanged, or raise BadInput if it has invisible characters, as existing names may."""
+    invisible = invisible_in(name)
+    if invisible is not None:
+        raise BadInput(
+            f"the {what} contains a character that is invisible or looks like another, {invisible}: {name!a}",
+            hint="type the name instead of pasting it",
+        )
+    return name
+
+
+def usable_reason(reason: str) -> str:
+    """Shorten a reason to one line of at most MAX_REASON_BYTES, so that no operation fails because of it."""
+    line = " ".join("".join(c if c.isprintable() else " " for c in reason).split())
+    if len(line.encode(errors="replace")) > MAX_REASON_BYTES:
+        line = line.encode(errors="replace")[: MAX_REASON_BYTES - 3].decode(errors="ignore") + "..."
+    return line.encode(errors="replace").decode()
+
+
+def is_joint_epoch(epoch: int) -> bool:
+    """Return whether the membership record of this epoch is a joint record."""
+    return epoch > 0 and epoch % 2 == 0

@@ -1,0 +1,83 @@
+"""Records whether a role is used for a service, a job or a lock.
+
+Voters store one *register* (the consensus state) per role. A role's use is recorded in an extra register,
+whose *name* consists of the role's hash and a description, such as `polity:use:HASH service 1`. No node ever
+holds that register, so all versions omit it from their lists, and membership changes copy it like any role.
+The register's slot serves as a counter, and the record is active while the counter is odd. No election
+depends on a record.
+
+Marking the register as a forgotten role would hide it too. But an early version of polity deletes the
+registers of forgotten roles when it changes the voters (see `horizon.py`).
+"""
+
+import hashlib
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, Tenure
+
+PREFIX = "polity:use:"
+_HASH_LENGTH = 12
+_NO_ZONE = "-"
+
+
+class Kind(StrEnum):
+    SERVICE = "service"
+    JOB = "job"
+    LOCK = "lock"
+
+
+class RoleUse(NamedTuple):
+    """Describes how a role is used.
+
+    `line` is a job's schedule, and is empty if its slots are not times. `zone` is empty if the time zone has
+    no name.
+    """
+
+    kind: Kind
+    seats: int = 1
+    line: str = ""
+    zone: str = ""
+
+    def name(self, role: str) -> str:
+        """Return the name of the record. The schedule is omitted if it does not fit."""
+        name = f"{stem_of(role)}{self.kind} {self.seats}"
+        full_name = f"{name} {self.zone or _NO_ZONE} {self.line}"
+        fits = full_name.isascii() and full_name.isprintable() and len(full_name) <= MAX_ROLE_BYTES
+        return full_name if self.line and fits else name
+
+
+def stem_of(role: str) -> str:
+    """Return the common prefix of the names of all records of a role."""
+    return f"{PREFIX}{hashlib.sha256(role.encode()).hexdigest()[:_HASH_LENGTH]} "
+
+
+def stem_in(name: str) -> str:
+    """Return the prefix of a record's name that identifies its role."""
+    return name[: len(PREFIX) + _HASH_LENGTH + 1]
+
+
+def is_in_force(record: Tenure) -> bool:
+    return _toggle_count(record) % 2 == 1
+
+
+def next_slot(record: Tenure) -> str:
+    """Return the slot that activates an inactive record, or deactivates an active one."""
+    return str(_toggle_count(record) + 1)
+
+
+def _toggle_count(record: Tenure) -> int:
+    return int(record.slot) if record.slot.isdecimal() else 0
+
+
+def uses_in(tenures: Mapping[str, Tenure]) -> dict[str, RoleUse]:
+    """Return the uses of the roles in a list of registers. Records of a later version are left out."""
+    by_stem = {}
+    for name, record in tenures.items():
+        if name.startswith(PREFIX) and is_in_force(record):
+            stem, kind, seats, zone, line = [*name.split(" ", 4), "", "", "", ""][:5]
+            if kind in tuple(Kind) and seats.isdecimal():
+                by_stem[f"{stem} "] = RoleUse(Kind(kind), int(seats), line, "" if zone == _NO_ZONE else zone)
+    roles = (role for role in tenures if by_stem and not role.startswith(PREFIX))
+    return {role: use for role in roles if (use := by_stem.get(stem_of(role)))}

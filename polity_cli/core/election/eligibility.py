@@ -1,0 +1,116 @@
+"""Keeps a node from filling a vacancy if it is drained, or if the role's `only_if` command fails.
+
+Only a quorum can rule out a drain. The local ledger misses it if its disk is full or its voter was down, and
+other users cannot read that ledger at all. Here it only predicts which reads will be needed.
+"""
+
+from typing import NamedTuple
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.client.vacancy_probe import VacancyProbe
+from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.election.proposals import propose
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.drains import drained, is_drained, seems_drained
+from polity_cli.core.operations.gate import leave_gate
+from polity_cli.core.operations.seats import split_seat
+from polity_cli.errors import NoQuorum, NotFit, RoleTaken
+from polity_cli.hints import WAIT_LONGER
+from polity_cli.system.clock import Deadline
+
+
+class NotEligible(NotFit, RoleTaken):
+    """`only_if` has failed. This is a RoleTaken too, by which programs recognise a lost election."""
+
+
+class EligibilityResult(NamedTuple):
+    """The result of the check. This node may propose itself, unless there is an `outcome`."""
+
+    outcome: Outcome | None = None
+    """What has already settled the election: the role is held, its slot is used, or there is no quorum."""
+    probe: VacancyProbe | None = None
+    """What the check has read about the vacancy, which saves the proposal a round trip."""
+
+
+def check_eligibility(session: Session, request: ElectionRequest, deadline: Deadline) -> EligibilityResult:
+    """Raise Drained or NotEligible if the role is vacant, but this node may not have it.
+
+    A holder keeps its role in spite of a drain or `only_if`, so neither is checked unless there is a vacancy.
+    """
+    if not request.checks_eligibility:
+        return EligibilityResult()
+    node = session.node
+    name = session.name_of(request.role, deadline=deadline)
+    pending_check = only_if_of(session, request.role)
+
+    # A voter can propose without reading the role. The proposal fails if its ledger was wrong.
+    if pending_check is None and session.has_local_vacancy(name, deadline):
+        mark = _read_drain_mark(session, request, deadline)
+        if mark.tenure is None:
+            return EligibilityResult(outcome=mark)
+        if mark.tenure.holder != node:
+            return EligibilityResult()
+
+    # A spare may never hear of a role that has long been held, so an unknown role predicts nothing.
+    known = own_voter.latest(session, name)
+    expects_vacancy = known.is_vacant and known.term > 0
+    while True:
+        probe = VacancyProbe(also_reads=mark_of(node) if expects_vacancy else None)
+        found = propose(session, request, deadline, probe, fills_vacancy=False)
+        if found.verdict is not Verdict.VACANT:
+            _report_drain_of_loser(session, request, found, deadline)
+            return EligibilityResult(outcome=found)
+        mark = probe.extra_answer() or _read_drain_mark(session, request, deadline)
+        if mark.tenure is None:
+            return EligibilityResult(outcome=mark)
+        if mark.tenure.holder == node:
+            raise drained(node)
+        if pending_check is None:
+            return EligibilityResult(probe=probe)
+        run_only_if(session, pending_check, deadline)
+        # The command may have taken seconds, so read both again.
+        pending_check = None
+        expects_vacancy = True
+
+
+def _read_drain_mark(session: Session, request: ElectionRequest, deadline: Deadline) -> Outcome:
+    """Read the hidden role that this node holds while it is drained. Without a quorum, there is no tenure."""
+    mark = mark_of(session.node)
+    return session.query(mark, deadline=deadline, retry=request.retry, quorum_func=request.quorum_func)
+
+
+def _report_drain_of_loser(
+    session: Session, request: ElectionRequest, outcome: Outcome, deadline: Deadline
+) -> None:
+    """Raise Drained, which is the more useful reason for a loss. It is only worth a query if it is likely."""
+    if outcome.verdict not in (Verdict.LOST, Verdict.TAKEN) or not seems_drained(session):
+        return
+    if is_drained(session, session.node, deadline, role=request.role, retry=request.retry):
+        raise drained(session.node)
+
+
+def only_if_of(session: Session, seat: str) -> FailoverPolicy | None:
+    """Return the table of this seat, or else of its role, that has an `only_if` command."""
+    role, _ = split_seat(seat)
+    policies = map(session.failover_of, (seat, role))
+    return next((policy for policy in policies if policy and policy.only_if), None)
+
+
+def run_only_if(session: Session, policy: FailoverPolicy, deadline: Deadline) -> None:
+    """Raise NotEligible if the command fails, or NoQuorum if the election is stopped or times out first."""
+    from polity_cli.core.config.only_if import check_eligible  # noqa: PLC0415 - most elections start no process
+
+    leave_gate(session)  # the command may be slow, or may itself call `polity who`
+    limit_s = min(policy.only_if_timeout, deadline.left_s())
+    try:
+        check_eligible(policy._replace(only_if_timeout=limit_s), session.node, session.stop)
+    except NotFit as error:
+        if session.stop.is_set() or not deadline.left_s():
+            raise NoQuorum(
+                f"{session.node} did not request {policy.role}, because only_if had not finished",
+                hint=f"{error.hint}, or " + WAIT_LONGER,
+            ) from None
+        raise NotEligible(str(error), hint=error.hint) from None

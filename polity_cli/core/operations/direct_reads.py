@@ -1,0 +1,44 @@
+"""Supports optional reads, which are cheap over direct connections but not worth a Serf query."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.system.clock import Deadline
+
+
+def is_direct(session: Session) -> bool:
+    """Return whether the session's requests currently reach a quorum without Serf."""
+    # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
+    return session.has_agent and getattr(session.connections.network, "is_direct", True)
+
+
+def is_patient(session: Session) -> bool:
+    """Return whether the session waits for a slow agent to keep load off Serf. One of 0.9.0 never does."""
+    return getattr(session.voters, "is_patient", False)
+
+
+def limit_patience(session: Session, deadline_s: float) -> None:
+    """Wait for a slow agent as if no request had a later deadline than this, by `monotonic`."""
+    session.voters.caller_deadline_s = deadline_s
+
+
+def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
+    """Return a role's tenure, or None if no quorum answers in time over direct connections."""
+    if not is_direct(session):
+        return None
+    with avoiding_serf(session):
+        return session.query(name, deadline=deadline).tenure
+
+
+@contextmanager
+def avoiding_serf(session: Session) -> Iterator[None]:
+    """Apply `Session.avoid_serf` only within this context."""
+    network = session.connections.network
+    before = network.avoids_serf
+    network.avoids_serf = True
+    try:
+        yield
+    finally:
+        network.avoids_serf = before

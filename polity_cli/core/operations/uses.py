@@ -1,0 +1,111 @@
+"""Records and clears whether a role is a service, a job or a lock (`consensus/uses.py`)."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from polity_cli.core.client import queries
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import uses
+from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.consensus.tenure import FORGOTTEN, VACANT, Tenure
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.reports import clear_role
+from polity_cli.core.operations.waiters import has_voting_ledger
+from polity_cli.errors import NoQuorum, PolityError
+from polity_cli.system.clock import Deadline
+
+
+def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline) -> None:
+    """Record the use of a role of which a node has `won` a seat, if that is new. Raises PolityError.
+
+    A lock never replaces another recorded use, because people also run a job or a service by hand.
+    """
+    name = use.name(role)
+    # This node's voter may have been away when the role was forgotten.
+    is_new = won.claim_before.startswith(FORGOTTEN)
+    if not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
+        return
+    # While an elected node holds the first term, other nodes may record a use or retire it.
+    is_first = won.term == 1 and use.seats == 1 and won.holder == session.node
+    own = VACANT if is_first else session.tenure_of(name, deadline=deadline)
+    if uses.is_in_force(own):
+        return
+    others = {} if is_first else active_records(session, role, deadline)
+    lock_stem = f"{uses.stem_of(role)}{Kind.LOCK}"
+    if use.kind is Kind.LOCK and any(not other.startswith(lock_stem) for other in others):
+        return
+    # Clear the old records first. If this is interrupted, no record is left, and the next run starts over.
+    _toggle(session, others | {name: own}, deadline)
+
+
+def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> RoleUse | None:
+    """Return the recorded use of a role. Raises PolityError.
+
+    With `trust_ledger`, the query is skipped if the local ledger has no record, even though the ledger may
+    have missed one.
+    """
+    if trust_ledger and not _may_have_record(session, role, deadline):
+        return None
+    records = active_records(session, role, deadline)
+    return uses.uses_in({role: VACANT, **records}).get(role)
+
+
+def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> bool:
+    """Return whether a role is recorded as a job or a service. Raises PolityError."""
+    use = read(session, role, deadline, trust_ledger=trust_ledger)
+    return use is not None and use.kind is not Kind.LOCK
+
+
+def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
+    """Call `Session.forget`, and deactivate the role's use record so that the name can be reused."""
+    outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
+    was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
+    if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
+        with suppress(PolityError):  # the record of a forgotten role is ignored anyway
+            role = session.name_of(role, deadline=deadline)
+            if _may_have_record(session, role, deadline) and (
+                records := active_records(session, role, deadline)
+            ):
+                clear_role(session, role)
+                _toggle(session, records, deadline)
+    return outcome
+
+
+def retire(session: Session, role: str, deadline: Deadline) -> None:
+    """Deactivate only the use record, so that the role is no longer a service or job. Raises PolityError."""
+    _toggle(session, active_records(session, role, deadline), deadline)
+
+
+def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline) -> None:
+    """Activate each inactive record and deactivate each active one, unless another node just did."""
+    for name, tenure in records.items():
+        outcome = session.use_slot(name, tenure, uses.next_slot(tenure), deadline=deadline)
+        if outcome.tenure is None:
+            raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
+
+
+def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
+    """Return False if this node's ledger shows that the role has no record, so that no query is needed."""
+    if not has_voting_ledger(session, deadline):
+        return True
+    stem = uses.stem_of(role)
+    following = session.ledger_reader.read(lambda ledger: ledger.roles(stem, limit=1), None)
+    return following is None or any(name.startswith(stem) for name in following)
+
+
+def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
+    """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
+    stem = uses.stem_of(role)
+    voter_list = session.voter_list(deadline=deadline)
+    listed = queries.list_holders(
+        session.voters, voter_list, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
+    )
+    session.records.follow(voter_list)
+    tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
+    for name in unsettled:
+        if name.startswith(stem):
+            tenures[name] = session.tenure_of(name, deadline=deadline)
+    return {
+        name: tenure for name, tenure in tenures.items() if name.startswith(stem) and uses.is_in_force(tenure)
+    }

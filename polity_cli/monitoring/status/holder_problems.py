@@ -1,0 +1,109 @@
+"""Lists the holders of a role, and reports those that are down, suspended or not running anything."""
+
+from collections.abc import Iterator, Sequence
+
+from polity_cli.core.client.explain import recall_command
+from polity_cli.core.wire.report import Origin
+from polity_cli.monitoring.status.idle import IdleCause
+from polity_cli.monitoring.status.kinds import ProblemKind
+from polity_cli.monitoring.status.service_hints import how_to_start
+from polity_cli.monitoring.status.work import (
+    Level,
+    Maintenance,
+    Problem,
+    RoleFacts,
+    SeatFacts,
+    Service,
+    ServiceState,
+)
+from polity_cli.roles.run import disk_pins
+from polity_cli.system.clock import utc
+
+
+def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
+    """Yield a problem for each holder that is idle or suspended, or that Serf does not list as alive."""
+    for seat in facts.seats:
+        if seat.idle:
+            yield _idle_problem(facts, seat, level_if_idle)
+        elif seat.gone:
+            yield _holder_gone_problem(facts.role, seat)
+        elif _is_suspended(facts, seat):
+            yield _suspended_problem(facts.role, seat, level_if_idle)
+
+
+def _is_suspended(facts: RoleFacts, seat: SeatFacts) -> bool:
+    report = facts.view.reports.get(seat.tenure.holder or "")
+    return report is not None and seat.name in report.suspended
+
+
+def _suspended_problem(role: str, seat: SeatFacts, level: Level) -> Problem:
+    node = seat.tenure.holder
+    text = f"{_describe_holder(seat)}, but its command is suspended, for example by Ctrl-Z"
+    hint = (
+        f"type `fg` in its terminal on {node}, or stop the command with "
+        f"`{recall_command(seat.name, seat.tenure)}`"
+    )
+    return Problem(level, ProblemKind.SUSPENDED, role, text, hint, node)
+
+
+def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
+    why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
+    if disk_pins.is_request(seat.tenure):
+        why = "`polity pin` did not finish"
+    hint = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
+    if not seat.gone:
+        node = seat.tenure.holder
+        start = f"start `polity run` on {node}"
+        if facts.origin in (Origin.TIE, Origin.BLOCK):
+            start = how_to_start(facts, node)
+        hint = f"{start}, or {hint}"
+    return Problem(
+        level,
+        ProblemKind.IDLE,
+        facts.role,
+        f"{_describe_holder(seat)}; nothing is running, because {why}",
+        hint,
+    )
+
+
+def _holder_gone_problem(role: str, seat: SeatFacts) -> Problem:
+    hint = (
+        f"if that node will not come back, release the role with `{recall_command(seat.name, seat.tenure)}`"
+    )
+    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _describe_holder(seat), hint)
+
+
+def _describe_holder(seat: SeatFacts) -> str:
+    return f"{seat.tenure.holder} holds {seat.name} (term {seat.tenure.term}){seat.gone}"
+
+
+def row_of(facts: RoleFacts, state: ServiceState) -> Service:
+    """Return the row of a service, or of another role that a node holds."""
+    holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder and seat.is_held]
+    since = max((seat.log[0].at for seat in facts.seats if seat.log), default=None)
+    row = Service(
+        role=facts.role,
+        state=state,
+        holders=holders,
+        seats=facts.use.seats if facts.use else max(1, len(holders)),
+        since=utc(since) if since else None,
+        standbys=facts.waiting,
+        unfit=facts.unfit,
+        drained_standbys=list(facts.drained),
+    )
+    row.members = _resources_of(facts, holders)
+    row.restarts = sum(report.work.restarts for report in facts.reported if report.work.is_running)
+    for seat in facts.seats:
+        if seat.pin is not None:
+            pinned_since = utc(seat.pin.since) if seat.pin.since else None
+            row.pin = Maintenance(facts.role, seat.pin.reason, pinned_since)
+    return row
+
+
+def _resources_of(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:
+    """Return the service's resources as reported by a holder, or else by any other node."""
+    holders_first = sorted(facts.reported, key=lambda report: report.node not in holders)
+    for report in holders_first:
+        if report.work.members:
+            return report.work.members
+    return ()

@@ -1,4 +1,0 @@
-"""Builds a node's status report (`wire/report.py`) inside `polity agent`.
-
-The report combines what local services and jobs send with the agent's own disk and configuration checks.
-"""

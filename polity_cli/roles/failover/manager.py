@@ -1,0 +1,449 @@
+"""Takes over this node's configured roles when their holders are gone. `failover/policy.py` decides when.
+
+The manager polls the local Serf agent four times a second for the status of the holders. Member events would
+be slower, because Serf batches them for a second or more. It reads each role's holder and term from the local
+ledger immediately after a change, and occasionally from a quorum in case the ledger missed one.
+
+If a [roles.NAME] table has only keys that `polity run` also uses, it does not make this node a candidate for
+a job or a service, because there may be no process here to run it. The manager recognises those by the
+units on this machine, and by the role's recorded use. If it acquired such a role earlier, it releases it.
+
+The manager runs one operation at a time, and observes every role again before the next. Observations are kept
+only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
+while the machine is suspended, so observations from before a suspend count as old.
+"""
+
+import logging
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, closing, suppress
+from typing import NamedTuple
+
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.config.installed import installed_work
+from polity_cli.core.config.only_if import OnlyIfCheck
+from polity_cli.core.consensus.messages import NO_POLITY
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.election.timing import SETTLE_S
+from polity_cli.core.operations import own_voter, uses
+from polity_cli.core.operations.drains import is_drained
+from polity_cli.core.operations.gate import Caller, admitted
+from polity_cli.core.transport.direct import MEMBERS_CACHE_S
+from polity_cli.core.transport.port import ANSWER_S
+from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
+from polity_cli.roles.failover import policy as rules
+from polity_cli.roles.failover.election import (
+    OPERATION_S,
+    fail_over,
+    new_deadline,
+    release_if_drained,
+    was_won_by_failover,
+)
+from polity_cli.roles.failover.policy import Action, HolderState, Observation, RoleView
+from polity_cli.roles.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
+from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.clock import Deadline, boottime_s
+from polity_cli.system.log import logger, occurrence
+from polity_cli.system.stop import Stop
+
+_POLL_S = 0.25
+"""The polling interval, which is small compared with the seconds that Serf needs to detect a failure."""
+_CHECK_POLL_S = 0.05
+"""The polling interval while `only_if` is running. It is short because a failover is waiting."""
+_SOON_S = 3.0
+"""A routine query is skipped if an action is due within this time, which exceeds `ANSWER_S`."""
+_HISTORY_LIMIT = 10
+"""A voter may have recorded several tenures for one term, of which one was chosen."""
+_SERF_SYNC_S = 30.0
+"""A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
+_USE_CHECK_EVERY_S = 5.0
+"""How often to check whether a held role has become a job or a service. No event announces that."""
+
+
+class _KnownUse(NamedTuple):
+    """Whether a role was a job or a service in this tenure, when the manager asked."""
+
+    tenure: Tenure
+    needs_runs: bool
+    is_installed: bool
+    """Whether a local job or service has this name. If it has another role, this one may be in use."""
+    asked_s: float
+
+    @property
+    def excludes_agent(self) -> bool:
+        return self.needs_runs or self.is_installed
+
+
+class FailoverManager:
+    """Manages the configured roles of one node. `FailoverService` runs it and describes the arguments."""
+
+    def __init__(self, client: Client, stop: Stop, is_settled: bool) -> None:
+        settings = client.settings
+        self._client = client
+        self._policies = {
+            policy.role: policy for policy in settings.roles if policy.candidate or policy.recall
+        }
+        self._stop = stop
+        self._cluster_id = NO_POLITY
+        self._views: dict[str, RoleView] = {}
+        self._decided: dict[str, Tenure] = {}
+        """The newest tenures that a quorum has confirmed to this process."""
+        self._checks: dict[str, OnlyIfCheck] = {}
+        self._unfit: dict[str, str] = {}
+        self._uses: dict[str, _KnownUse] = {}
+        self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
+        self._alive: frozenset[str] = frozenset()
+        self._fetched_voters: VoterList | None = None
+        self._next_fetch_s = float("-inf")
+        self._members_read_s = self._nodes_counted_at_s = float("-inf")
+        self._quorum_since_s = boottime_s() - (SETTLE_S if is_settled else 0.0)
+        self._observed_s = boottime_s()
+
+    @property
+    def has_roles(self) -> bool:
+        """True if the configuration leaves anything to do on this node."""
+        return bool(self._policies)
+
+    def serf_failed(self) -> None:
+        """Note that the Serf agent was unreachable. When it is back, its member list may be incomplete."""
+        self._distrust_members(RETRY_S)
+        self._observed_s = boottime_s()
+
+    def _distrust_members(self, seconds: float) -> None:
+        """Replace no holder for `seconds`, and then until Serf has shown a quorum alive for SETTLE_S."""
+        self._quorum_since_s = max(self._quorum_since_s, boottime_s() + seconds)
+
+    def close(self) -> None:
+        """Kill the `only_if` commands that still run."""
+        for check in self._checks.values():
+            check.kill()
+        self._checks.clear()
+
+    def run(self, node: str) -> Iterator[None]:
+        """Manage the roles until the stop is set, or until they are settled if `schedule.is_once`.
+
+        Yields after each step that has succeeded. Raises PolityError.
+        """
+        with closing(self._client.follow(node, [*map(composed, self._policies)], self._stop)) as follower:
+            while not self._stop.is_set():
+                if boottime_s() > self._observed_s + rules.MAX_GAP_S:
+                    self._distrust_members(_SERF_SYNC_S)  # the machine was suspended, and Serf with it
+                self._observed_s = boottime_s()
+                try:
+                    with self._client.session(self._stop) as session, session.ignoring_other_clusters():
+                        pause_s = self._step(session)
+                except NotFounded:
+                    if self.schedule.is_once:
+                        raise
+                    pause_s = RETRY_S
+                yield
+                # An operation returns no pause, because the roles have to be observed again after it.
+                if pause_s > 0.0:
+                    if self.schedule.is_once and self._is_settled():
+                        return
+                    follower.wait(pause_s)
+
+    def _step(self, session: Session) -> float:
+        """Observe the roles and run one operation at most; return the seconds until the next observation."""
+        self._observe(session)
+        now_s = boottime_s()
+        due = self._due_actions(session, now_s)
+        for role in self._checks.keys() - {role for role, (_, due_s) in due.items() if due_s <= now_s}:
+            self._checks[role].kill()
+            self._forget_check(role)
+        for role, (action, due_s) in sorted(due.items(), key=lambda item: item[1][1]):
+            if now_s >= due_s and self._refresh_role_use(session, role):
+                return 0.0
+            if now_s >= due_s and self._is_eligible(role, session.node):
+                if self._client.dialer.is_shutting_down():
+                    return RETRY_S
+                with _limiting_retransmissions(session):
+                    self._perform(session, role, action)
+                return 0.0
+        for role, view in self._views.items():
+            is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
+            if is_own and self._refresh_role_use(session, role, again_after_s=_USE_CHECK_EVERY_S):
+                self._release_to_runs(session, role, view.tenure)
+                return 0.0
+        # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
+        soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
+        if self._nodes_counted_at_s + DEFAULT_INTERVAL_S <= now_s:
+            self.schedule.nodes, self._nodes_counted_at_s = len(session.members()), now_s
+        queries = [role for role in self.schedule.due(now_s) if role not in soon]
+        if queries:
+            self._query(session, queries[0])
+            return 0.0
+        if not all(check.is_hanging for check in self._checks.values()):
+            return _CHECK_POLL_S
+        return max(0.0, min([_POLL_S, *(due_s - now_s for _, due_s in due.values() if due_s > now_s)]))
+
+    def _due_actions(self, session: Session, now_s: float) -> dict[str, tuple[Action, float]]:
+        """Return what to do about each role, and when; roles that need nothing are left out."""
+        views = {role: view for role, view in self._views.items() if view.state is not HolderState.HELD}
+        if views and now_s >= self._members_read_s + MEMBERS_CACHE_S:
+            self._alive, self._members_read_s = self._read_members(session), now_s
+        due = {}
+        for role, view in views.items():
+            policy = self._policy(role)
+            stagger_s = rules.stagger_s(session.node, self._alive, role, policy.priority)
+            action = rules.next_action(view, policy, stagger_s=stagger_s, quorum_since_s=self._quorum_since_s)
+            if action is not None:
+                due[role] = action
+        return due
+
+    def _policy(self, role: str) -> FailoverPolicy:
+        """Return the role's table, as it applies to the current tenure."""
+        policy, use = self._policies[role], self._uses.get(role)
+        is_excluded = use is not None and use.excludes_agent and use.tenure == self._views[role].tenure
+        return policy._replace(candidate=False) if is_excluded else policy
+
+    def _refresh_role_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
+        """Find out whether the role is a job or a service. Returns False if there was no need to ask."""
+        tenure, known = self._views[role].tenure, self._uses.get(role)
+        if not self._policies[role].may_be_for_runs:
+            return False
+        if known is not None and known.tenure == tenure and boottime_s() < known.asked_s + again_after_s:
+            return False
+        # The ledger may have missed the record. A candidate asks a quorum later, in `_perform`.
+        trust_ledger = tenure.holder != session.node or (known is not None and not known.needs_runs)
+        try:
+            self._read_role_use(session, role, trust_ledger=trust_ledger)
+        except NoQuorum:
+            self._uses[role] = _KnownUse(tenure, needs_runs=False, is_installed=False, asked_s=boottime_s())
+        return True
+
+    def _read_role_use(self, session: Session, role: str, *, trust_ledger: bool) -> None:
+        """Update `_uses` from this machine's units and the role's recorded use. Raises PolityError."""
+        installed = list(installed_work(self._client.settings, role))
+        needs_runs = any(work.role == role for work in installed) or uses.needs_runs(
+            session, own_voter.name_of(session, role), new_deadline(session), trust_ledger=trust_ledger
+        )
+        before = self._uses.get(role)
+        use = self._uses[role] = _KnownUse(
+            self._views[role].tenure, needs_runs, bool(installed), boottime_s()
+        )
+        if use.excludes_agent and not (before and before.excludes_agent):
+            logger.info(
+                "%s: is a job or a service, so its [roles] table does not make this node a candidate", role
+            )
+
+    def _is_left_to_runs(self, session: Session, role: str, action: Action) -> bool:
+        """Return whether the action would keep a job, service or lock from its role. Raises PolityError."""
+        if not self._policies[role].may_be_for_runs:
+            return False
+        self._read_role_use(session, role, trust_ledger=False)
+        if action is Action.ELECT:
+            return self._uses[role].excludes_agent
+        tenure = self._views[role].tenure
+        if not tenure.is_of_a_run:
+            return False
+        # A holder keeps renewing its lease through the agents while only its Serf is down.
+        leases = session.leases.latest(own_voter.name_of(session, role), deadline=new_deadline(session))
+        return any(lease.term == tenure.term and lease.left_s for lease in leases)
+
+    def _release_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
+        """Release a job's or service's role if the manager, and not an operator, put it on this node."""
+        if not self._uses[role].needs_runs:
+            return
+        name, deadline = own_voter.name_of(session, role), Deadline(OPERATION_S)
+        with suppress(NoQuorum):
+            if was_won_by_failover(session, name, tenure, deadline):
+                outcome = session.recall(
+                    role, holder=session.node, term=tenure.term, deadline=deadline, reason="left to its runs"
+                )
+                self._decided[role] = outcome.tenure or tenure
+
+    def _observe(self, session: Session) -> None:
+        """Update the view of each role from its newest tenure and from Serf's status of its holder."""
+        newest = {
+            role: newest_tenure
+            for role in self._policies
+            if (newest_tenure := self._newest_tenure(session, role))
+        }
+        holders = {tenure.holder for tenure, _ in newest.values() if tenure.holder}
+        status = session.status_of(holders)
+        now_s = boottime_s()
+        for role, (tenure, recorded) in newest.items():
+            before = self._views.get(role)
+            previous_holder = _previous_holder(session, role, tenure) if before is None else None
+            seen = Observation(tenure, status.get(tenure.holder or ""), recorded, previous_holder)
+            if before is not None and before.tenure.term < tenure.term and not tenure.is_vacant:
+                self._decided[role] = tenure  # the local voter has seen the decision: no query is needed
+            self._views[role] = view = rules.update(before, seen, session.node, now_s)
+            self._log_change(role, before, view, seen.status)
+
+    def _newest_tenure(self, session: Session, role: str) -> tuple[Tenure, object] | None:
+        """Return the newest known tenure of a role, and its register in the ledger, or None if not known."""
+        known, register = [], None
+        if view := own_voter.view(session, own_voter.name_of(session, role)):
+            me, register = view
+            if me.polity != self._cluster_id:
+                # Terms of different clusters are not comparable.
+                self._cluster_id = me.polity
+                self._decided.clear()
+                self._views.clear()
+                self.schedule.reset()
+            if me.polity != NO_POLITY:
+                known.append(register.confirmed)
+        if role in self._decided:
+            known.append(self._decided[role])
+        return (max(known, key=lambda tenure: tenure.term), register) if known else None
+
+    def _log_change(self, role: str, before: RoleView | None, view: RoleView, status: str | None) -> None:
+        absent = (HolderState.GONE, HolderState.UNLISTED)
+        was_absent = before is not None and before.state in absent and before.tenure == view.tenure
+        policy = self._policies[role]
+        holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
+        if view.state in absent and not was_absent and policy.recall:
+            logger.warning(
+                "%s: %s and is %s in Serf; it will lose the role in %g s unless it comes back",
+                role,
+                holder,
+                status or "not listed",
+                policy.takeover_delay,
+            )
+        elif was_absent and view.state is HolderState.HELD and policy.recall:
+            logger.info("%s: %s and is back; failover is cancelled", role, holder)
+
+    def _read_members(self, session: Session) -> frozenset[str]:
+        """Return the nodes that Serf shows alive. If they include no quorum, failovers are delayed."""
+        alive = frozenset(node.name for node in session.members() if node.status == MemberStatus.ALIVE)
+        if self._may_lack_quorum(session, alive):
+            self._distrust_members(MEMBERS_CACHE_S)  # until the next time the list is read
+        return alive
+
+    def _may_lack_quorum(self, session: Session, alive: frozenset[str]) -> bool:
+        """Compare the live nodes with the voter list, which is fetched if the ledger is unreadable."""
+        voter_list = own_voter.voter_list(session)
+        if not own_voter.is_unreadable(session):
+            return voter_list is not None and not voter_list.has_quorum_on(alive)
+        # A fetch may cost a Serf query, so it is repeated only while the list delays failovers.
+        if not self._has_fetched_quorum(alive) and boottime_s() >= self._next_fetch_s:
+            with suppress(NoQuorum, NotFounded):
+                self._fetched_voters = session.voter_list(deadline=Deadline(ANSWER_S))
+            self._next_fetch_s = boottime_s() + RETRY_S
+        return not self._has_fetched_quorum(alive)
+
+    def _has_fetched_quorum(self, alive: frozenset[str]) -> bool:
+        return self._fetched_voters is not None and self._fetched_voters.has_quorum_on(alive)
+
+    def _is_eligible(self, role: str, node: str) -> bool:
+        """Return whether `only_if` permits this node to take the role. False while the command still runs."""
+        policy = self._policies[role]
+        if not policy.only_if:
+            return True
+        check = self._checks.get(role)
+        if check is None:
+            check = self._checks[role] = OnlyIfCheck(policy, node)
+        problem = check.poll()
+        if problem is None:
+            return False
+        self._forget_check(role)
+        if not problem:
+            if self._unfit.pop(role, None):
+                logger.info("%s: this node is eligible to take over again", role)
+            return True
+        if self._unfit.get(role) != check.cause:
+            logger.warning("%s: this node is not eligible to take over: %s", role, problem)
+        self._unfit[role] = check.cause
+        self._views[role] = self._views[role]._replace(retry_s=boottime_s() + RETRY_S)
+        return False
+
+    def _forget_check(self, role: str) -> None:
+        """Let the next check start, unless this check hangs: further checks would hang too, and pile up."""
+        if not self._checks[role].is_hanging:
+            del self._checks[role]
+
+    def _perform(self, session: Session, role: str, action: Action) -> None:
+        view = self._views[role]
+        logger.debug("%s: trying to %s (%s): %s", role, action.value, view.tenure, view.state.value)
+        # If the role changes hands now, its new view starts without this backoff.
+        self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
+        try:
+            if self._is_left_to_runs(session, role, action):
+                return
+            policy = self._policy(role)
+            if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
+                self._views[role] = rules.back_off(view, boottime_s())
+                level = logging.DEBUG if view.failures else logging.INFO
+                logger.log(level, "%s: this node is drained, so it does not take over", role)
+                return
+            outcome = fail_over(session, policy, action, view.tenure)
+            assert outcome.tenure is not None
+            self._decided[role] = outcome.tenure
+            self._log_outcome(session.node, role, outcome, view.tenure)
+            if outcome.verdict in (Verdict.WON, Verdict.TRANSFERRED):
+                self._decided[role] = release_if_drained(session, role, outcome.tenure)
+        except PolityError as error:
+            self._views[role] = rules.back_off(view, boottime_s())
+            failures = view.failures + 1
+            logger.warning(
+                "%s: not taken over (%d failures in a row): %s",
+                role,
+                failures,
+                error,
+                extra=occurrence(failures),
+            )
+
+    def _log_outcome(self, node: str, role: str, outcome: Outcome, old: Tenure) -> None:
+        assert outcome.tenure is not None
+        holds = f"{role}: {node} holds it (term {outcome.tenure.term})"
+        match outcome.verdict:
+            case Verdict.WON | Verdict.HELD:
+                logger.info("%s", holds)
+            case Verdict.TRANSFERRED:
+                logger.warning("%s, taken over from %s, which is gone", holds, old.holder)
+            case Verdict.RECALLED:
+                logger.warning("%s: recalled from %s, which is gone (term %d)", role, old.holder, old.term)
+
+    def _query(self, session: Session, role: str) -> None:
+        """Ask a quorum who holds the role, which also updates the local voter. Raises NotFounded."""
+        self.schedule.query_sent(role, boottime_s())
+        tenure = None
+        try:
+            with suppress(NoQuorum, SerfError), _limiting_retransmissions(session, is_fixed=True):
+                tenure = session.who(role, deadline=Deadline(ANSWER_S)).tenure
+        except NotFounded:
+            self.schedule.postpone(role, boottime_s())
+            raise
+        if tenure is not None:
+            self._decided[role] = tenure
+            self.schedule.query_answered(role, boottime_s())
+            if role in self._uses and not self._uses[role].excludes_agent:
+                del self._uses[role]  # so that a holder also asks a quorum for the role's use
+
+    def _is_settled(self) -> bool:
+        """Return whether no role needs action from this node, as far as the node can find out.
+
+        The local voter may have missed a change, so a quorum has to confirm each role. After some tries
+        without an answer this node gives up, and leaves the role to nodes that reach a quorum.
+        """
+        for role in self._policies:
+            view, decided = self._views.get(role), self._decided.get(role)
+            if decided is None and not self.schedule.has_given_up(role):
+                return False
+            if view is None and decided is None:
+                continue
+            if view is None or (decided is not None and view.tenure.term < decided.term):
+                return False  # the decision is newer than the last observation
+            if rules.next_action(view, self._policy(role), stagger_s=0.0, quorum_since_s=0.0) is not None:
+                return False
+        return True
+
+
+def _limiting_retransmissions(session: Session, *, is_fixed: bool = False) -> AbstractContextManager[None]:
+    """Limit retransmissions, because all candidates query at once and would overload slow hooks."""
+    return admitted(session, Caller.BYPASS, DEFAULT_TIMEOUT_S, expects_backlog=True, is_fixed=is_fixed)
+
+
+def _previous_holder(session: Session, role: str, tenure: Tenure) -> str | None:
+    """Return who held a role that is vacant now, if this node's own ledger has recorded it."""
+    if not tenure.is_vacant:
+        return None
+    history = own_voter.history(session, own_voter.name_of(session, role), _HISTORY_LIMIT, tenure.term)
+    return next((entry.holder for entry in history if entry.claim == tenure.claim_before), None)

@@ -1,0 +1,122 @@
+"""Releases the role of a run, and records whether its work is known to have stopped."""
+
+import signal
+from contextlib import suppress
+
+from polity_cli.core.client.explain import shell_word
+from polity_cli.core.consensus.uses import Kind
+from polity_cli.errors import PolityError
+from polity_cli.roles.run.frontend import Frontend
+from polity_cli.roles.run.held_role import HeldRole
+from polity_cli.roles.run.reasons import NOT_STARTED
+from polity_cli.roles.run.reporter import Reporter
+from polity_cli.roles.run.spec import RunSpec, slot_name
+from polity_cli.roles.run.stages import RunProgress
+from polity_cli.roles.run.work import Ended
+from polity_cli.system.log import logger
+
+_RESOURCE_ERRORS = (OSError, MemoryError)
+"""Raised when open files or memory run out. Such an error must not hide the command's exit code."""
+
+
+class Releaser:
+    """Releases the roles that one run wins. With `released`, the next holder does not wait for the lease."""
+
+    def __init__(self, spec: RunSpec, frontend: Frontend, reporter: Reporter, progress: RunProgress) -> None:
+        self._spec = spec
+        self._frontend = frontend
+        self._reporter = reporter
+        self._progress = progress
+
+    def after_work(self, held: HeldRole, ended: Ended) -> None:
+        """Release the role, unless --keep or --keep-on-failure applies."""
+        if ended.has_cut_children:
+            self._reporter.describe(children_ended_in=slot_name(self._spec.slot))
+        self._reporter.on_end(ended.own_failure, has_succeeded=ended.own_code == 0)
+        if ended.has_lost_quorum:
+            self._reporter.on_lost_quorum(held.tenure.term)
+            if ended.code == 128 + signal.SIGKILL:
+                self._reporter.on_kill()
+        if ended.may_run_on:
+            held.note_survivors()
+        if self._keeps_role(ended):
+            logger.debug("%s: keeping the role after exit, as requested: %s", held.spec.role, ended.reason)
+            if not ended.may_run_on:
+                held.note_end()
+            held.lock.clear()
+            if self._spec.releases_on_success:
+                self._report_kept(held)
+            return
+        self._release(
+            held,
+            ended.reason,
+            released=not ended.may_run_on,
+            leaves_slot_free=bool(ended.unstarted),
+            exit_code=self._code_to_record(ended),
+        )
+
+    def before_start(self, held: HeldRole, reason: str, *, released: bool) -> None:
+        """Release a role whose work never started. `released` means that all earlier work has ended."""
+        self._release(held, reason, released=released, leaves_slot_free=True)
+
+    def release_unused(self) -> None:
+        """Release the role, if it was won, because the run is giving up before its work starts."""
+        if (held := self._progress.held) is not None:
+            self.before_start(held, NOT_STARTED, released=self._progress.is_free)
+
+    def _keeps_role(self, ended: Ended) -> bool:
+        """Return whether to keep the role. The command must have run, stayed healthy, and not lost it."""
+        if self._spec.releases_on_success and ended.own_code == 0:
+            return False
+        return self._spec.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
+
+    def _report_kept(self, held: HeldRole) -> None:
+        role = held.spec.role
+        self._frontend.report(
+            f"{held.node} keeps {role}, because the command failed or was interrupted",
+            hint=f"repeat the command on {held.node}, or let other nodes continue with `polity resign "
+            f"{shell_word(role)}`",
+        )
+
+    def _code_to_record(self, ended: Ended) -> int | None:
+        """Return the exit code to store with the vacancy.
+
+        A plain lock stores none, so that it cannot make a service look finished or a failed job look
+        successful.
+        """
+        return None if self._spec.kind is Kind.LOCK else ended.own_code
+
+    def _release(
+        self,
+        held: HeldRole,
+        reason: str,
+        *,
+        released: bool,
+        leaves_slot_free: bool,
+        exit_code: int | None = None,
+    ) -> None:
+        """Release the role. Errors are only reported, because the agent or the hook retries."""
+        work = "has stopped" if released else "may still be running, here or on another node"
+        logger.debug("%s: releasing term %d: %s; the work %s", held.spec.role, held.tenure.term, reason, work)
+        try:
+            if released and held.lock.is_on_terminal:
+                held.lock.note_idle()  # if this process dies now, those left running must not keep the role
+            with self._frontend.releasing_role(held) as stop:
+                self._progress.was_released = held.release(
+                    released=released,
+                    leaves_slot_free=leaves_slot_free,
+                    exit_code=exit_code,
+                    reason=reason,
+                    stop=stop,
+                )
+        except (PolityError, *_RESOURCE_ERRORS) as error:
+            if released:
+                with suppress(*_RESOURCE_ERRORS):
+                    held.note_end()
+                    held.lock.note_idle(exit_code if self._spec.is_job else None)
+            self._frontend.report(
+                f"could not release {held.spec.role} (term {held.tenure.term}): {error}",
+                hint="polity keeps retrying on this node; to release the role manually, run `polity resign "
+                f"{shell_word(held.spec.role)}`",
+                is_urgent=True,
+            )

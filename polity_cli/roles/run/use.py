@@ -1,0 +1,57 @@
+"""Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
+
+from math import inf
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.operations import uses
+from polity_cli.errors import PolityError
+from polity_cli.roles.run.slots.time_zone import zone_name
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
+from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
+
+
+def use_of(spec: RunSpec) -> RoleUse | None:
+    """Return how the run uses its role. A lock needs no record, unless it is a command with several seats."""
+    if spec.slot:
+        line = " ".join(spec.slot.line.split())
+        return RoleUse(spec.kind, line=line, zone=zone_name() if line else "")
+    if spec.kind is Kind.LOCK and (spec.is_block or spec.seats == 1):
+        return None
+    return RoleUse(spec.kind, spec.seats)
+
+
+def is_known_lock(spec: RunSpec) -> bool:
+    """Return whether the options show that the work is a lock, which a drain or a pause lets finish.
+
+    Other blocks and commands may be servers, which never finish.
+    """
+    if spec.kind is not Kind.LOCK:
+        return False
+    if isinstance(spec.work, BlockSpec) and spec.work.is_lock:
+        return True
+    return spec.wait_for_s < inf
+
+
+def record_use_if_held_permanently(session: Session, spec: RunSpec, tenure: Tenure) -> bool:
+    """Record a job or service whose role is held permanently, since no run may ever win and record it."""
+    if spec.seats != 1 or spec.keep:
+        return False
+    if tenure.is_vacant or tenure.is_of_a_run:
+        return False
+    return record_use(session, spec.role, spec, tenure, QUERY_TIMEOUT_S)
+
+
+def record_use(session: Session, role: str, spec: RunSpec, won: Tenure, limit_s: float) -> bool:
+    """Record how the role is used. Return False on failure, in which case the next run tries again."""
+    use = use_of(spec)
+    if use is None:
+        return True
+    try:
+        uses.record(session, role, use, won, Deadline(limit_s))
+    except PolityError as error:  # the work matters more than its record
+        logger.debug("%s: continuing, but could not record the role as a %s: %s", role, use.kind, error)
+        return False
+    return True

@@ -1,0 +1,65 @@
+"""Normalizes the options that must match on all nodes of a job, so that they can be compared."""
+
+from collections import defaultdict
+from contextlib import suppress
+
+from polity_cli.errors import BadInput
+from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, CommandSpec, RunSpec
+from polity_cli.services.jobs.definition import LOCATION, JobDefinition, option_args
+from polity_cli.services.jobs.program import account_of
+
+_NODE_SPECIFIC_OPTIONS = (*LOCATION, "since")
+_VERSION_OPTIONS = ("cron_environment", "cron_umask")
+"""These flags are not compared, because the same `polity job add` command can give different values.
+
+It sets them for a new job, but not for a job that an earlier version added.
+"""
+_SCHEDULE_OPTIONS = ("at", "time_zone")
+"""`monitoring/status/schedules.py` compares these by their times."""
+_DEFAULT_JOB = RunSpec("", CommandSpec(()))
+_DEFAULTS = option_args(
+    {
+        "user": "root",
+        "retries": "0",
+        "retry_delay": f"{RETRY_DELAY_S:g}",
+        "stop_signal": str(_DEFAULT_JOB.command.stop_signal),
+        "check": f"{_DEFAULT_JOB.bounds.check_s:g}",
+        "grace": f"{_DEFAULT_JOB.bounds.grace_s:g}",
+        "kill_grace": f"{_DEFAULT_JOB.bounds.kill_grace_s:g}",
+        "linger": f"{LINGER_S:g}",
+        "reason": _DEFAULT_JOB.reason,
+    }
+)
+_MAX_VARIABLES = 32
+"""How many --env variables fit in a report separately. More than that are compared as one value."""
+
+
+def shared_options(job: JobDefinition) -> dict[str, list[str]]:
+    """Return the command, and the values of each stored option that is not at its default."""
+    args = job._replace(user=_user_name(job.user)).args()
+    options = defaultdict(list)
+    for arg in args[: args.index("--")]:
+        name, _, value = arg.partition("=")
+        key = name.removeprefix("--").replace("-", "_")
+        if (
+            key not in (*_NODE_SPECIFIC_OPTIONS, *_VERSION_OPTIONS, *_SCHEDULE_OPTIONS)
+            and arg not in _DEFAULTS
+        ):
+            options[name].append(value)
+    options.pop("--env", None)
+    return {"command": list(job.argv), **options, **_env_options(job.variables)}
+
+
+def _user_name(user: str) -> str:
+    """Return the name of a user given by name or UID. The same user may have a different UID on each node."""
+    if user.isdecimal():
+        with suppress(BadInput):
+            return account_of(user).pw_name
+    return user
+
+
+def _env_options(variables: dict[str, str]) -> dict[str, list[str]]:
+    assignments = {name: f"{name}={value}" for name, value in sorted(variables.items())}
+    if len(assignments) > _MAX_VARIABLES:
+        return {"--env": list(assignments.values())}
+    return {f"--env {name}": [assignment] for name, assignment in assignments.items()}

@@ -1,0 +1,94 @@
+"""Lists this node's jobs for its status report. It only reads files, and raises no exceptions."""
+
+from collections.abc import Iterator
+
+from polity_cli.core.config.installed import is_for_cluster
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.wire.report import Origin, WorkReport, described, options_of
+from polity_cli.errors import BadInput
+from polity_cli.monitoring.status.schedules import times_at
+from polity_cli.roles.run.slots.cron import zone_named
+from polity_cli.roles.run.slots.slot_user import command_digest
+from polity_cli.roles.run.spec import CommandSpec
+from polity_cli.services.jobs import program
+from polity_cli.services.jobs.comparison import shared_options
+from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.units.managed_service import ManagedService
+from polity_cli.system.clock import time
+
+
+def added_jobs(settings: Settings) -> list[WorkReport]:
+    """Report the jobs of this machine that belong to the agent with these settings."""
+    jobs = (units.definition() for units in JobUnits.all())
+    return [report_of(job) for job in jobs if job is not None and belongs_to(job, settings)]
+
+
+def report_of(job: JobDefinition) -> WorkReport:
+    problems = [problem for problem, _ in problems_of(job)]
+    return WorkReport(
+        job.role,
+        Kind.JOB,
+        Origin.TIMER,
+        command=command_digest(CommandSpec(job.argv)),
+        options=described(shared_options(job)),
+        line=job.schedule.line,
+        zone=job.schedule.zone,
+        scheduled_at=job.since,
+        slots=tuple(times_at(job.schedule.line, job.schedule.zone, time()) or ()),
+        with_service=job.with_service,
+        failure=problems[0] if problems else "",
+    )
+
+
+def catches_up(work: WorkReport) -> bool:
+    """Return whether a reported job has --catch-up."""
+    return "--catch-up" in options_of(work)
+
+
+def belongs_to(job: JobDefinition, settings: Settings) -> bool:
+    """Return whether a job belongs to the cluster that these settings refer to."""
+    return is_for_cluster(job.location, settings)
+
+
+def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
+    """Yield each problem of the job on this node, with a hint. Only the hint may quote the command."""
+    units = JobUnits.of(job.role)
+    enable = f"run `systemctl enable --now {units.timer}`"
+    if not units.is_active():
+        yield "its timer is stopped", enable
+    elif not units.is_enabled():
+        yield "its timer is disabled, and will not start after a boot", enable
+    if not _may_be_on_shared_disk(job):
+        yield from _missing_files(job, units)
+    if zone_named(job.schedule.zone) is None:
+        yield "its time zone is unknown", f"install a version of tzdata that includes {job.schedule.zone}"
+    try:
+        program.account_of(job.user)
+    except BadInput:
+        yield "its user does not exist", f"create the user {job.user}"
+
+
+def _may_be_on_shared_disk(job: JobDefinition) -> bool:
+    """Return whether the job's files may be on a disk that its service mounts.
+
+    This can be ruled out only for a managed service.
+    """
+    if not job.with_service:
+        return False
+    for managed_service in ManagedService.all():
+        service = managed_service.definition()
+        if composed(service.role) == job.with_service:
+            return bool(service.mounts)
+    return True
+
+
+def _missing_files(job: JobDefinition, units: JobUnits) -> Iterator[tuple[str, str]]:
+    name = job.argv[0]
+    may_have_own_path = "/" not in name and units.has_drop_ins()
+    if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", program.PATH)):
+        yield "its program is missing or not executable", f"install {name}"
+    if job.chdir and program.is_missing(job.chdir):
+        yield "its working directory is missing", f"create {job.chdir}"

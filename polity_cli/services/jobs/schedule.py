@@ -1,0 +1,102 @@
+"""Represents a cron schedule in a time zone, and detects whether changing it adds or skips a run."""
+
+from datetime import datetime, timedelta, tzinfo
+from enum import StrEnum
+from typing import NamedTuple
+
+from polity_cli.errors import BadInput
+from polity_cli.roles.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
+
+_COMPARED_RUNS = 60
+"""How many upcoming run times are checked when two schedules are compared."""
+_PERIODS = (
+    (timedelta(days=28, hours=-1), "%Y-%m"),
+    (timedelta(days=7, hours=-1), "%G-%V"),
+    (timedelta(days=1, hours=-1), "%F"),
+)
+"""The shortest possible month, week and day, each with a strftime format that identifies such a period."""
+
+
+class Schedule(NamedTuple):
+    """A cron line and the name of its time zone.
+
+    The methods raise BadInput for an invalid line or zone. They return times in UTC, so that differences are
+    correct across clock changes.
+    """
+
+    line: str
+    zone: str
+
+    def __str__(self) -> str:
+        return f"'{self.line}' ({self.zone})" if self.zone else f"'{self.line}'"
+
+    @property
+    def tzinfo(self) -> tzinfo:
+        if (zone := zone_named(self.zone)) is None:
+            raise BadInput(
+                f"the time zone {self.zone!r} is not known on this node",
+                hint="use a name from `timedatectl list-timezones`, such as Europe/Berlin, or install tzdata",
+            )
+        return zone
+
+    def latest(self, now: datetime) -> datetime:
+        return time_of(slot_of(self.line, now.astimezone(self.tzinfo)))
+
+    def next(self, now: datetime) -> datetime:
+        return time_of(next_slot(self.line, now.astimezone(self.tzinfo)))
+
+    def upcoming(self, now: datetime, count: int) -> list[datetime]:
+        times = [self.next(now)]
+        while len(times) < count:
+            times.append(self.next(times[-1]))
+        return times
+
+    def first_extra_of(self, other: "Schedule", now: datetime) -> datetime | None:
+        """Return the first of the next times of `other` that this schedule lacks."""
+        for time in other.upcoming(now, _COMPARED_RUNS):
+            if self.latest(time) != time:
+                return time
+        return None
+
+    def has_times_of(self, other: "Schedule") -> bool:
+        return times_of(self.line) == times_of(other.line) and self.zone == other.zone
+
+    def shown(self, time: datetime) -> str:
+        return time.astimezone(self.tzinfo).strftime("%a %Y-%m-%d %H:%M %Z")
+
+
+class ScheduleEffect(StrEnum):
+    NONE = "none"
+    EXTRA = "extra_run"
+    SKIPPED = "skipped_run"
+
+
+def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> ScheduleEffect:
+    """Return whether changing the schedule now adds a run, skips a run, or does neither.
+
+    The interval between the last old run and the first new run is compared with each schedule's own interval.
+    """
+    last_run = old.latest(now)
+    dropped_run = old.next(now)
+    passed_time = new.latest(now)
+    first_run = new.next(now)
+    if first_run == dropped_run or last_run == passed_time:
+        return ScheduleEffect.NONE
+    shorter, longer = sorted([dropped_run - last_run, first_run - passed_time])
+    pause = first_run - last_run
+    if pause <= shorter / 2 or _share_a_period(last_run, first_run, shorter, new.tzinfo):
+        return ScheduleEffect.EXTRA
+    if pause >= longer + shorter / 2 or _share_a_period(passed_time, dropped_run, shorter, new.tzinfo):
+        return ScheduleEffect.SKIPPED
+    return ScheduleEffect.NONE
+
+
+def _share_a_period(one: datetime, other: datetime, interval: timedelta, zone: tzinfo) -> bool:
+    """Return whether two times are in the same month, week or day, depending on the job's interval.
+
+    Users expect a daily job, for example, to run once per calendar day.
+    """
+    for length, name_format in _PERIODS:
+        if interval >= length:
+            return one.astimezone(zone).strftime(name_format) == other.astimezone(zone).strftime(name_format)
+    return False

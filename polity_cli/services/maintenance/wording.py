@@ -1,0 +1,59 @@
+"""Defines the parts of the messages with which a drain, `polity leave --drain` and a pause wait."""
+
+from typing import NamedTuple
+
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.hints import WAIT_LONGER, Hint
+
+HOW_TO_MARK_A_SERVER = (
+    "A server never finishes, so mark it with `service=True` in Python, or run it with `--wait` and "
+    "`--lease` instead of `--wait-for`"
+)
+
+
+class EvacuationWording(NamedTuple):
+    """Describes a node whose work is being moved away."""
+
+    state: str
+    """A clause such as "db1 is drained"."""
+    undo_hint: str
+    """What to do if a service is not up elsewhere."""
+    wait_hint: str
+    """What to do if work is still running on the node."""
+    standby_hint: str
+    """What to do if some of that work has no standby."""
+
+
+def why_lock_is_awaited(*, is_known: bool) -> str:
+    """Return why `KnownLocks.must_wait` is true, worded to follow "is still running,"."""
+    if is_known:
+        return "and is allowed to finish because its wait timeout or decorator marks it as a lock"
+    return "and its node has not yet reported whether it is a lock"
+
+
+def drain_wording(node: str) -> EvacuationWording:
+    return EvacuationWording(
+        f"{node} is drained",
+        f"If the maintenance of {node} can wait, run `polity undrain {shell_word(node)}` so that the "
+        "service can move back",
+        WAIT_LONGER
+        + Hint(
+            ". --force stops whatever is still running",
+            for_library=". force=True stops whatever is still running",
+        ),
+        WAIT_LONGER
+        + Hint(
+            ", or start a standby. --force stops whatever is still running",
+            for_library=", or start a standby. force=True stops whatever is still running",
+        ),
+    )
+
+
+def leave_wording(node: str) -> EvacuationWording:
+    wait_hint = f"{WAIT_LONGER}, or stop that work. {node} takes no new work until the leave is cancelled"
+    return EvacuationWording(
+        f"{node} is leaving",
+        f"If {node} can stay, run `polity leave --cancel` so that the service can move back",
+        wait_hint,
+        wait_hint,
+    )

@@ -1,0 +1,191 @@
+"""Finds the dependencies and dependents of a managed service that would not move with it."""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from polity_cli.services.units.definition import Definition, is_mount
+from polity_cli.services.units.dropins import inspection
+from polity_cli.services.units.dropins.ordering import Ordering
+from polity_cli.services.units.resources import disks
+from polity_cli.services.units.resources.engines import DOCKER
+from polity_cli.services.units.resources.kinds.registry import kind_of
+from polity_cli.services.units.resources.mounts import Mount, is_system_mount_point
+from polity_cli.services.units.resources.parts import parts_of
+from polity_cli.services.units.resources.states import is_task
+from polity_cli.system import systemd
+from polity_cli.system.manual import manual_page
+from polity_cli.system.systemd import LoadState, ServiceType, State
+
+_NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
+_NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
+_REORDER_HINT = (
+    "first correct its After= and Before= settings, which conflict with the order of the listed units"
+)
+_PROPERTIES = (
+    *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
+    "FragmentPath",
+    *_NEEDS,
+    *_NEEDED_BY,
+)
+
+
+class Advice(NamedTuple):
+    problem: str
+    hint: str
+
+
+class _RelatedUnit(NamedTuple):
+    """A unit that is related to `resource`, directly or through other units."""
+
+    name: str
+    state: State
+    resource: str
+
+
+def advice_on_unmanaged_neighbours(
+    definition: Definition, states: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
+
+    `states` describes the service's units. The supervisor's `options` are included in the suggested commands.
+    """
+    parts = [part for state in states.values() for part in parts_of(state)]
+    moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
+    yield from _advice_on_dependencies(definition, moving, options)
+    yield from _advice_on_dependents(definition, moving, parts, options)
+    yield from _advice_on_layers(definition, states)
+    for unit, state in states.items():
+        for problem in kind_of(unit, state).auto_start_problems(definition, state):
+            yield Advice(problem.text, problem.hint)
+
+
+def _advice_on_dependencies(
+    definition: Definition, moving: Mapping[str, State], options: Sequence[str]
+) -> Iterator[Advice]:
+    for name, state, resource in _reachable_units(moving, _NEEDS):
+        if is_mount(name):
+            units = _units_with(name, definition, is_needed=True)
+            remedy = (
+                f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER_HINT
+            )
+            yield Advice(
+                f"{resource} needs {name}, which stays mounted when the role moves. If the nodes share that "
+                "disk, this can destroy it",
+                f"for a shared disk, {remedy}",
+            )
+        elif _leaves_state(name, state) and (units := _units_with(name, definition, is_needed=True)):
+            yield Advice(
+                f"{resource} needs {name}, which stays active when the role moves",
+                f"if it should be active on only one node, run {_add_command(units, options)}",
+            )
+
+
+def _leaves_state(name: str, state: State) -> bool:
+    """Return whether a oneshot service sets up lasting state.
+
+    Machine-wide setup, such as loading a kernel module, does not count.
+    """
+    if state["Type"] != ServiceType.ONESHOT or is_task(state) or name.startswith("systemd-"):
+        return False
+    return state["DefaultDependencies"] != "no" or bool(state["ExecStop"] or state["ExecStopPost"])
+
+
+def _advice_on_dependents(
+    definition: Definition, moving: Mapping[str, State], parts: Sequence[str], options: Sequence[str]
+) -> Iterator[Advice]:
+    started = {*definition.units, *parts}
+    for state in moving.values():
+        started.update(_related(state, _NEEDS))
+    only_bound = [_RelatedUnit(name, moving[name], definition.text) for name in moving if name not in started]
+    for name, state, resource in (*_reachable_units(moving, _NEEDED_BY), *only_bound):
+        if DOCKER in definition.units and is_mount(name) and not state["FragmentPath"]:
+            continue  # Docker mounts the files of each container by itself
+        if is_task(state) and name not in moving:
+            yield Advice(
+                f"{name} needs {resource}, but also runs on a standby",
+                _hint_for_job(name, resource, definition),
+            )
+        elif not is_task(state) and name.endswith((".service", ".mount")):
+            units = _units_with(name, definition, is_needed=False)
+            remedy = f"run {_add_command(units, options)}" if units else _REORDER_HINT
+            yield Advice(
+                f"{name} needs {resource} and stops with it, but will not start on the new node after a "
+                "failover",
+                f"to move it too, {remedy}",
+            )
+
+
+def _hint_for_job(job: str, resource: str, definition: Definition) -> str:
+    ordering = Ordering(inspection.look([*definition.units, resource, job]))
+    if ordering.can_follow(job, resource, definition):
+        return f"add BindsTo={resource} and After={resource} to it"
+    return f"it starts before {resource}, so run its command in ExecStartPre= of that unit instead"
+
+
+def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequence[str]:
+    """Return the units with `name` inserted in an order that `add` accepts, or () if there is none.
+
+    A unit that a resource needs is placed as early as possible, and any other as late as possible.
+    """
+    units = definition.units
+    ordering = Ordering(inspection.look([*units, name]))
+    orders = [(*units[:position], name, *units[position:]) for position in range(len(units) + 1)]
+    for order in orders if is_needed else reversed(orders):
+        if ordering.refusal(definition._replace(units=order)) is None:
+            return order
+    return ()
+
+
+def _advice_on_layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
+    """Yield advice on each storage layer below the mounts that no resource's stop command seems to close."""
+    stop_commands = " ".join(
+        states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
+    )
+    for unit in definition.mounts:
+        for layer in disks.pools_below(unit) + disks.layers_below(Mount.of(unit).device):
+            if not re.search(layer.kind.programs, stop_commands):
+                sample = layer.kind.sample
+                resource = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
+                yield Advice(
+                    f"{unit} is on the {layer.kind.title} {layer.name}, which stays active when the role "
+                    "moves",
+                    f'if the nodes share it, list {resource} before the mount. See "LVM and LUKS" in '
+                    f"{manual_page('reference/storage.md')}",
+                )
+
+
+def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:
+    if definition.is_fenced:
+        return options
+    others = [option for option in options if not option.startswith("--fence=")]
+    return [*others, "--fence=manual"]
+
+
+def _add_command(units: Sequence[str], options: Sequence[str]) -> str:
+    shown = [option for option in options if option != "--max=1"]
+    return f"`{shlex.join(['polity', 'service', 'add', *units, *shown])}`"
+
+
+def _related(state: State, relations: Sequence[str]) -> list[str]:
+    return [name for relation in relations for name in systemd.names_in(state[relation])]
+
+
+def _reachable_units(resources: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:
+    """Yield each service and mount that is transitively reachable through these relations."""
+    seen = set(resources)
+    pending = list(resources.items())
+    while pending:
+        resource, state = pending.pop(0)
+        new = sorted({name for name in _related(state, relations) if _should_traverse(name)} - seen)
+        seen.update(new)
+        for name, other in zip(new, systemd.show(new, _PROPERTIES), strict=True):
+            if other["LoadState"] == LoadState.LOADED and not is_system_mount_point(other["Where"]):
+                pending.append((resource, other))
+                yield _RelatedUnit(name, other, resource)
+
+
+def _should_traverse(unit: str) -> bool:
+    """Return whether to follow a unit's relations. Targets and supervisors would lead to the whole system."""
+    return unit.endswith((".service", ".mount")) and not unit.startswith("polity-service@")

@@ -1,0 +1,114 @@
+"""Jobs that run with a service, that leave processes behind, or whose time zone this node lacks."""
+
+import pytest
+
+from polity_cli.roles.run.slots.runs import SlotOutcome
+from tests.monitoring.status.evidence import ADDED, MANAGED_SERVICE, UP, judged, kinds, node
+from tests.monitoring.status.facts import NOW, TODAY, YESTERDAY, ended, evaluate, job, seat
+
+WITH = ADDED._replace(with_service="web")
+LONG_UP = UP._replace(phase_s=9000)
+TOMORROW = "2026-11-25T03:00Z"
+
+
+def said(work):
+    return " ".join(f"{problem.text}. {problem.hint}" for problem in work.problems)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "cause"),
+    [
+        (
+            [node(WITH, MANAGED_SERVICE), node(WITH, MANAGED_SERVICE._replace(phase="blocked"))],
+            "no node reports web as up",
+        ),
+        ([node(WITH, MANAGED_SERVICE), node(LONG_UP)], "web is up on db2, which does not have the job"),
+        ([node(WITH._replace(failure="its timer is stopped"), LONG_UP)], "the job: its timer is stopped"),
+        ([node(WITH, UP._replace(phase_s=60))], "web was not yet up on db1"),
+        (
+            [node(WITH, MANAGED_SERVICE), node(WITH._replace(line="@yearly"), LONG_UP)],
+            "has the schedule '@yearly'",
+        ),
+        ([node(WITH, LONG_UP)], f"it last ran for {YESTERDAY}"),
+    ],
+)
+def test_a_missed_slot_is_reported_with_its_cause(nodes, cause):
+    missed = judged([job(slot=YESTERDAY)], *nodes).problems[0]
+    assert missed.kind == "missed"
+    assert cause in missed.text
+    assert missed.text.endswith(YESTERDAY) == cause.endswith(YESTERDAY)
+
+
+def test_a_service_that_stays_on_a_drained_node_explains_a_miss():
+    work = judged([job(slot=YESTERDAY)], node(WITH, LONG_UP), marks={"db1": seat(ended(0, 5))})
+    assert "web is up on db1, which is drained" in said(work)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "expected"),
+    [
+        ([node(WITH, UP), node(WITH, MANAGED_SERVICE), node()], []),
+        ([node(WITH, UP), node(WITH), node(MANAGED_SERVICE._replace(phase="ended"))], []),
+        ([node(WITH, UP), node(WITH), node(MANAGED_SERVICE)], [("apart", "db3")]),
+        ([node(WITH), node(WITH)], [("apart", None)]),
+    ],
+)
+def test_a_job_must_be_added_on_every_node_that_can_run_its_service(nodes, expected):
+    assert [(problem.kind, problem.node) for problem in judged([job()], *nodes).problems] == expected
+
+
+def test_an_unresponsive_node_may_have_the_service():
+    assert kinds(judged([job()], node(WITH), node(WITH), silent=["db3"])) == []
+
+
+@pytest.mark.parametrize(
+    ("facts", "slot", "expected"),
+    [
+        (job(), TODAY, ["children_ended"]),
+        (job(), YESTERDAY, []),
+        (job(code=1), TODAY, ["failed"]),
+        (job(SlotOutcome.RUNNING), TODAY, []),
+    ],
+)
+def test_killed_children_are_reported_until_the_next_run_has_ended(facts, slot, expected):
+    assert kinds(judged([facts], node(ADDED), node(ADDED._replace(children_ended_in=slot)))) == expected
+
+
+@pytest.mark.parametrize(
+    ("last", "slots", "state", "expected"),
+    [
+        (TODAY, (TODAY, TODAY, TOMORROW), "done", []),
+        (YESTERDAY, (TODAY, TODAY, TOMORROW), "missed", ["missed"]),
+        (YESTERDAY, (), "unknown", ["unknown_schedule"]),
+        (YESTERDAY, (YESTERDAY, YESTERDAY, TODAY), "unknown", ["unknown_schedule"]),
+        (TODAY, (TOMORROW, TOMORROW, TOMORROW), "unknown", ["unknown_schedule"]),
+        (TODAY, ("a", TODAY, TOMORROW), "unknown", ["unknown_schedule"]),
+    ],
+)
+def test_a_job_in_an_unknown_time_zone_is_checked_against_the_times_from_its_nodes(
+    last, slots, state, expected
+):
+    entry = ADDED._replace(zone="Mars/Olympus", slots=slots)
+    work = judged([job(slot=last)], node(entry), node(entry))
+    assert (work.jobs[0].state, kinds(work)) == (state, expected)
+
+
+@pytest.mark.parametrize(
+    ("odd", "cause"),
+    [
+        ({"zone": "Mars/Olympus"}, "does not know its time zone Mars/Olympus"),
+        ({"line": "often"}, "cannot read"),
+    ],
+)
+def test_a_recorded_schedule_that_this_node_cannot_evaluate_is_not_reported_as_healthy(odd, cause):
+    facts = job(slot=YESTERDAY)
+    work = evaluate([facts._replace(use=facts.use._replace(**odd))], NOW)
+    assert (work.jobs[0].state, kinds(work)) == ("unknown", ["unknown_schedule"])
+    assert cause in said(work)
+
+
+def test_a_job_whose_last_result_is_lost_gets_a_warning():
+    work = evaluate([job(SlotOutcome.UNKNOWN)], NOW)
+    assert (work.level, kinds(work)) == ("warning", ["unknown_result"])
+    assert "may not have finished" in said(work)
+    assert kinds(evaluate([job(SlotOutcome.UNKNOWN, use=None)], NOW)) == []

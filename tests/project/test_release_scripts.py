@@ -1,0 +1,84 @@
+"""`scripts/release` and `scripts/soak` run the right commands, and stop at a failure."""
+
+import os
+import re
+import shutil
+import subprocess
+
+import pytest
+
+from polity_cli import __version__
+from tests.real.hosts.machine import ROOT
+from tests.real.machines import catalogue
+
+RECORDS_CALL = 'echo "ran $0 $*"; [ "$0" != "$FAILS" ]'
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Run a copy of the scripts, with stand-ins for the programs that they call."""
+    programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
+    programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0", "git": "echo $DIRTY"}
+    programs["micromamba"] = 'mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
+    programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
+    for name, text in programs.items():
+        path = tmp_path / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/bin/sh\n{text}\n")
+        path.chmod(0o755)
+    (tmp_path / "polity_cli").mkdir()
+    for name in ("scripts/release", "scripts/soak", "scripts/help.sh", "polity_cli/version.py"):
+        shutil.copy(ROOT / name, tmp_path / name)
+
+    def run_script(name, *arguments, **env):
+        env["PATH"] = f"{tmp_path}:{os.environ['PATH']}"
+        done = subprocess.run(
+            [tmp_path / "scripts" / name, *arguments], env=env, capture_output=True, text=True
+        )
+        return done.returncode, re.findall(r"(?m)^ran (.*?) *$", done.stdout), done.stderr
+
+    return run_script
+
+
+def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
+    code, commands, _ = run("release")
+    assert (code, commands[-1]) == (0, f"scripts/package dist/{__version__}")
+    events = {command.split()[-1] for command in commands if "tests.real.machines" in command}
+    assert len(events & catalogue.NAMES.keys()) == 3
+
+
+def test_the_python_step_runs_the_quick_tests_with_the_interpreter_that_it_has_installed(run):
+    code, commands, _ = run("release", "python")
+    assert (code, commands[-2:]) == (0, [f"with {commands[0].split()[0]}", "scripts/test"])
+    assert run("release", "python", FAILS="scripts/test")[0] == 1
+
+
+def test_a_release_runs_the_quick_tests_on_a_host_with_systemd(run):
+    assert ".venv/bin/python -m tests.real.hosts.developer_machine" in run("release")[1]
+    assert run("release", "systemd", FAILS=".venv/bin/python")[0] == 1
+
+
+def test_a_failure_builds_nothing_and_shows_how_to_continue(run):
+    code, commands, error = run("release", "check", "tests", "package", FAILS="scripts/test")
+    assert (code, [command.split()[0] for command in commands]) == (1, ["scripts/check", "scripts/test"])
+    assert error.endswith("scripts/release tests package\n")
+
+
+@pytest.mark.parametrize(
+    "words", [("release", "check", "typo"), ("release", ""), ("soak", "typo"), ("soak",)]
+)
+def test_an_unknown_name_runs_nothing(run, words):
+    assert run(*words)[:2] == (2, [])
+
+
+def test_uncommitted_changes_are_not_released(run):
+    assert run("release", DIRTY="file")[:2] == (2, [])
+
+
+def test_each_soak_test_is_documented_and_takes_arguments(run):
+    names = set(re.findall(r"(?m)^  ([a-z-]+)  ", run("soak")[2]))
+    assert names == set(re.findall(r"`scripts/soak ([a-z-]+)", (ROOT / "CONTRIBUTING.md").read_text()))
+    assert "machines" in names
+    for name in names:
+        code, (command,), _ = run("soak", name, "argument")
+        assert (code, command.split()[-1]) == (0, "argument")

@@ -1,0 +1,29 @@
+"""Retry invariants hold in every state of the small cases, and each injected bug violates one."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.proofs.model.retries.cases import BUGS, SMALL
+from tests.proofs.model.retries.space import Bug, Case, check
+
+
+@pytest.mark.parametrize("case", SMALL, ids=lambda case: case.name)
+def test_invariants_hold_in_every_state(case: Case) -> None:
+    result = check(case)
+    assert not result.violation, "\n".join(result.trace)
+    assert result.states == SMALL[case]
+
+
+@pytest.mark.parametrize(
+    "case",
+    [pytest.param(case, id=case.name, marks=[pytest.mark.slow] * (case.attempts > 2)) for case in BUGS],
+)
+def test_an_injected_bug_is_found(case: Case) -> None:
+    result = check(case)
+    assert result.violation.startswith(f"{BUGS[case]}: ")
+    assert result.trace[0].endswith("wins the role")
+
+
+def test_every_injected_bug_has_a_test_case() -> None:
+    assert [case.bug for case in BUGS] == list(Bug)

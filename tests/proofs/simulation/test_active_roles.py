@@ -1,0 +1,77 @@
+"""The list without vacant roles stays correct while voters miss messages, and commands are left unfinished.
+
+It never omits a role that one tenure holds before and after the request, and never shows an outdated tenure.
+"""
+
+from contextlib import suppress
+from random import Random
+
+import pytest
+
+from polity_cli.core.consensus import active_roles, listing
+from polity_cli.core.consensus.messages import Accept
+from polity_cli.core.consensus.tenure import VACANT
+from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.wire.frames import REPLY_BYTES
+from polity_cli.errors import NoQuorum
+from polity_cli.system.clock import Deadline
+from tests.proofs.checkers.operation import Violation
+from tests.proofs.simulator.memory_ledger import MemoryLedger
+
+pytestmark = pytest.mark.slow
+VOTERS = "n1", "n2", "n3"
+
+
+def simulate(cluster, seeds=range(150)):
+    cluster.message_bytes = REPLY_BYTES
+    for seed in seeds:
+        rng, role, known = Random(seed), f"role-{seed}", VACANT
+
+        def session(rng=rng):
+            node, absent = rng.sample(VOTERS, 2)
+            cluster.down = {absent}
+            return cluster.session(node)
+
+        def lose_another_voter(message, rng=rng):
+            if isinstance(message, Accept) and rng.random() < 0.3:
+                cluster.down |= {rng.choice(VOTERS)}
+
+        for _ in range(4):
+            cluster.on_ask = lose_another_voter
+            operation = session().elect if known.is_vacant else session().recall
+            with suppress(NoQuorum):
+                known = operation(role, deadline=Deadline(2)).tenure or known
+            cluster.on_ask = lambda message: None
+
+            listed = ActiveRoleReader().read(session(), Deadline(15)).get(role)
+            if listed is not None and listed.term < known.term:
+                raise Violation(f"outdated: seed {seed} lists {listed} after {known}")
+            if listed is None and not known.is_vacant and session().tenure_of(role) == known:
+                raise Violation(f"omitted: seed {seed} lacks {known}")
+        cluster.down = set()
+        cluster.session("n1").recall(role)
+
+
+def test_the_list_is_correct(simulated):
+    simulate(simulated(3))
+
+
+def test_a_voter_that_trusts_a_proposed_vacancy_is_found(simulated, monkeypatch):
+    def idle_roles(ledger):
+        return {role for role, register in ledger.registers(limit=-1) if register.tenure.is_vacant}
+
+    monkeypatch.setattr(MemoryLedger, "idle_roles", idle_roles)
+    with pytest.raises(Violation, match=r"^omitted"):
+        simulate(simulated(3))
+
+
+def test_a_reader_that_needs_no_quorum_for_a_role_is_found(simulated, monkeypatch):
+    def read(answers, voter_list):
+        registers = sorted(
+            (pair for answer in answers for pair in answer.registers), key=lambda pair: pair[1].accepted
+        )
+        return listing.Listing({role: register.tenure for role, register in registers}, [], cut=None)
+
+    monkeypatch.setattr(active_roles, "read", read)
+    with pytest.raises(Violation, match=r"^outdated"):
+        simulate(simulated(3))

@@ -1,0 +1,192 @@
+"""Which child processes end with a command of polity, and which keep running."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from polity_cli.devcluster import wait_for
+from polity_cli.system.processes import is_running, of_environment, signal_all
+from tests.real.cluster.commands import ask, bootstrapped
+from tests.real.cluster.runs import pid_in
+
+pytestmark = pytest.mark.slow
+
+TIMEOUT_S = 60
+CHILD = "sleep 600 & echo $! >child; wait"
+SERVERS = "sleep 600 & echo $! >child; setsid sleep 600 & echo $! >daemon"
+
+
+@pytest.fixture
+def node(shared_cluster):
+    return bootstrapped(shared_cluster(1, voters="agent"), "--min-votes", "1").nodes[0]
+
+
+@pytest.fixture
+def role(tmp_path):
+    return tmp_path.name
+
+
+@pytest.fixture
+def start(node, tmp_path):
+    """Starts polity in `tmp_path`, without a terminal. Its output goes to the file `log`."""
+    mark = f"TEST_FOLDER={tmp_path}"
+    with ExitStack() as stack, (tmp_path / "log").open("w") as log:
+
+        def start(*args, config="", ignored=""):
+            (tmp_path / "polity.toml").write_text(config)
+            signals = ["--default-signal", f"--ignore-signal={ignored}"]
+            process = subprocess.Popen(
+                ["env", *signals, mark, sys.executable, "-m", "polity_cli", *args],
+                env=node.env | {"POLITY_CONFIG": str(tmp_path / "polity.toml")},
+                cwd=tmp_path,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+            return stack.enter_context(process)
+
+        yield start
+        signal_all(of_environment(mark), signal.SIGKILL)
+
+
+def wait_until_gone(pid):
+    wait_for(lambda: not is_running(pid), TIMEOUT_S, f"process {pid} to end")
+
+
+def wait_until_named(pid, folder):
+    log = (folder / "log").read_text
+    wait_for(lambda: f"(process {pid})" in log(), TIMEOUT_S, f"process {pid} to be named", seen=log)
+
+
+def ignores(pid, number):
+    mask = Path(f"/proc/{pid}/status").read_text().partition("SigIgn:")[2].split()[0]
+    return bool(int(mask, 16) & 1 << (number - 1))
+
+
+@pytest.mark.parametrize("name", ["SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM"])
+@pytest.mark.parametrize("command", ["watch", "notify", "only_if"])
+def test_a_signal_ends_the_children_too(start, node, role, tmp_path, command, name):
+    if command == "watch":
+        ask(node, "elect", role)
+        process = start("watch", role, "--exec", CHILD)
+    elif command == "notify":
+        process = start("notify", "test", "--rpc-addr", "127.0.0.1:1", config=f"[notify]\nexec = '{CHILD}'")
+    else:
+        only_if = json.dumps(["sh", "-c", CHILD])
+        process = start("run", role, "true", config=f"[roles.{role}]\nonly_if = {only_if}")
+    child = pid_in(tmp_path / "child")
+    number = signal.Signals[name]
+    process.send_signal(number)
+    has_no_handler = command == "notify" and number != signal.SIGINT
+    assert process.wait(TIMEOUT_S) == (-number if has_no_handler else 128 + number)
+    wait_until_gone(child)
+
+
+@pytest.mark.parametrize(("second", "code"), [(signal.SIGINT, 130), (signal.SIGHUP, 143)])
+def test_a_second_signal_kills_the_children_unless_it_is_a_hang_up(start, node, role, tmp_path, second, code):
+    ask(node, "elect", role)
+    stubborn = "trap 'echo $$ >asked' TERM; echo $$ >child; while :; do sleep 0.05; done"
+    process = start("watch", role, "--exec", stubborn)
+    child = pid_in(tmp_path / "child")
+    process.terminate()
+    pid_in(tmp_path / "asked")
+    process.send_signal(second)
+    assert process.wait(TIMEOUT_S) == code
+    wait_until_gone(child)
+
+
+def test_a_watcher_keeps_ignoring_signals(start, node, role, tmp_path):
+    ask(node, "elect", role)
+    process = start("watch", role, "--exec", CHILD, ignored="HUP,INT,QUIT")
+    pid_in(tmp_path / "child")
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+        assert ignores(process.pid, number)
+    process.terminate()
+    assert process.wait(TIMEOUT_S) == 143
+
+
+def test_an_agent_under_nohup_ignores_sigint_but_reloads(start, tmp_path):
+    process = start("agent", "--namespace", "other", ignored="HUP,INT")
+    wait_for(lambda: "serving as" in (tmp_path / "log").read_text(), TIMEOUT_S, "the agent to start")
+    assert ignores(process.pid, signal.SIGINT)
+    process.send_signal(signal.SIGHUP)
+    wait_for(lambda: "reloaded" in (tmp_path / "log").read_text(), TIMEOUT_S, "the reload")
+    process.terminate()
+    assert process.wait(TIMEOUT_S) == 0
+
+
+@pytest.mark.parametrize("code", [0, 4])
+@pytest.mark.parametrize("slot", [(), ("--slot-id", "2.1")], ids=["lock", "slot"])
+def test_servers_that_are_left_running_hold_nothing(start, role, tmp_path, code, slot):
+    options = ("--leave-running", "--grace", "600", *slot)
+    assert start("run", role, *options, "sh", "-c", f"{SERVERS}; exit {code}").wait(TIMEOUT_S) == code
+    assert start("run", role, "true").wait(TIMEOUT_S) == 0
+    for name in ("child", "daemon"):
+        pid = pid_in(tmp_path / name)
+        assert is_running(pid)
+        assert sorted(os.listdir(f"/proc/{pid}/fd")) == ["0", "1", "2"]
+    assert (tmp_path / "log").read_text() == ""
+
+
+@pytest.mark.parametrize("cause", ["SIGTERM", "SIGHUP", "SIGKILL", "recall", "unhealthy", "crash"])
+def test_a_command_that_is_stopped_leaves_nothing_running(start, node, role, tmp_path, cause):
+    health = ("--health-cmd", "test ! -e sick", "--health-interval", "0.2", "--health-retries", "1")
+    script = f"trap 'exit 0' TERM HUP; setsid sh -c '{CHILD}' & echo $$ >command; wait"
+    process = start("run", role, "--leave-running", *health, "sh", "-c", script)
+    child = pid_in(tmp_path / "child")
+    if cause == "recall":
+        ask(node, "recall", role)
+    elif cause == "unhealthy":
+        (tmp_path / "sick").touch()
+    elif cause == "crash":
+        os.kill(pid_in(tmp_path / "command"), signal.SIGKILL)
+    else:
+        process.send_signal(signal.Signals[cause])
+    process.wait(TIMEOUT_S)
+    wait_until_gone(child)
+    wait_until_named(child, tmp_path)
+
+
+@pytest.mark.parametrize("victim", ["runner", "watchdog"])
+def test_servers_that_are_stopped_despite_the_option_are_named(start, role, tmp_path, victim):
+    script = f"{SERVERS}; echo $PPID >watchdog; wait"
+    process = start("run", role, "--leave-running", "sh", "-c", script)
+    watchdog = pid_in(tmp_path / "watchdog")
+    daemon = pid_in(tmp_path / "daemon")
+    wait_for(lambda: os.getsid(daemon) == daemon, TIMEOUT_S, "the daemon to detach")
+    if victim == "watchdog":
+        os.kill(watchdog, signal.SIGKILL)
+    else:
+        process.terminate()
+        wait_until_named(pid_in(tmp_path / "child"), tmp_path)  # the forwarded signal itself has ended it
+    wait_until_named(daemon, tmp_path)
+
+
+def test_an_interrupted_command_keeps_its_role_on_failure_even_with_status_0(start, node, role, tmp_path):
+    process = start("run", role, "--keep-on-failure", "sh", "-c", f"trap 'exit 0' TERM; {CHILD}")
+    pid_in(tmp_path / "child")
+    process.terminate()
+    assert process.wait(TIMEOUT_S) == 0
+    assert ask(node, "who", role).code == 0
+    assert f"`polity resign {role}`" in (tmp_path / "log").read_text()
+
+
+def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_path):
+    process = start("run", role, "--leave-running", "--slot-id", "1", "sh", "-c", f"{SERVERS}; kill -9 $$")
+    assert process.wait(TIMEOUT_S) == 128 + signal.SIGKILL
+    assert not is_running(pid_in(tmp_path / "daemon"))
+    assert "--leave-running does not apply" in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("options", [(), ("--wait", "--take-over")], ids=["lock", "service"])
+def test_servers_are_stopped_by_default_and_only_a_lock_suggests_the_option(start, role, tmp_path, options):
+    assert start("run", role, *options, "sh", "-c", SERVERS).wait(TIMEOUT_S) == 0
+    assert not is_running(pid_in(tmp_path / "daemon"))
+    assert ("--leave-running" in (tmp_path / "log").read_text()) == (not options)

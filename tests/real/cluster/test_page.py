@@ -1,0 +1,252 @@
+"""The agent's status page, and the data behind it, on real agents."""
+
+import json
+import shlex
+import urllib.request
+from contextlib import ExitStack
+from itertools import product
+
+import pytest
+
+from polity_cli import Polity
+from polity_cli.core.client.client import open_session
+from polity_cli.core.config import settings
+from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.devcluster import wait_for
+from polity_cli.monitoring.http import web
+from polity_cli.monitoring.http.durations import Durations
+from polity_cli.roles.run import pins
+from polity_cli.system.clock import Deadline
+from tests.monitoring.http.servers import serving
+from tests.project.docs.json_reference import HTTP
+from tests.project.docs.page_picture import FOREVER, OPTIONS, at_work, polity
+from tests.real.cluster.commands import OK, ask
+from tests.support.browser import Browser
+from tests.support.http_nodes import ask as get
+from tests.support.http_nodes import host_of, url_of
+from tests.support.shapes import differences
+
+HOSTILE = "<img src=x onerror=alert(1)>"
+UNRULY = "-it's `id` $(id) <b>"
+LONG = "eu-central-1/customers/postgres-primary-of-the-billing-database"
+ROOM_BESIDE_LONG_HOLDER = """
+    document.querySelector('#roles td').innerText = 'ip-10-0-12-34.eu-central-1.compute.internal';
+    document.querySelector('#roles th').offsetWidth"""
+COLOURS = """[getComputedStyle(document.body).backgroundColor,
+    ...new Set([...document.querySelectorAll('body *')]
+    .filter((one) => one.innerText).map((one) => getComputedStyle(one).color))]
+    .map((colour) => colour.match(/\\d+/g).map(Number))"""
+
+
+@pytest.fixture
+def nodes(cluster):
+    made = cluster(3, voters="agent")
+    assert ask(made["n1"], "found", "--min-votes", "2").code == OK
+    return made
+
+
+@pytest.fixture
+def url(nodes, monkeypatch):
+    """The address of a server that shows what n1 sees."""
+    monkeypatch.setattr("polity_cli.monitoring.status.status._MIN_CACHE_S", 0)
+    monkeypatch.setattr("polity_cli.monitoring.status.status._TARGET_CPU_SHARE", 1000)
+    monkeypatch.setattr("polity_cli.monitoring.status.status._MAX_CPU_SHARE", 1000)
+    with serving(web.routes(settings.load(environ=nodes["n1"].env), Durations())) as address:
+        yield "http://{}:{}/".format(*address)
+
+
+def status(url):
+    with urllib.request.urlopen(f"{url}status", timeout=30) as response:
+        found = json.load(response)
+    assert differences(found, HTTP["GET /status"]) == []
+    return found
+
+
+@pytest.mark.slow
+def test_status_reports_what_is_known_and_since_when(nodes, url):
+    ask(nodes["n2"], "elect", "db", "--reason", "first")
+    assert nodes["n3"].polity("run", "job", "--slot-id", "7", "--", "false").returncode == 1
+    found = status(url)
+    assert found["outcome"] == "told"
+    roles = {row["role"]: row for row in found["roles"]}
+    assert (roles["db"]["holder"], roles["db"]["reason"]) == ("n2", "first")
+    assert (roles["db"]["is_elected"], roles["job"]["is_elected"]) == (True, False)
+    assert [(run["role"], run["slot"], run["exit_code"]) for run in found["slots"]] == [("job", "7", 1)]
+    for name in ("n2", "n3"):
+        nodes[name].pause()
+    later = status(url)
+    assert later["outcome"] == "no_quorum"
+    assert "n2, n3" in later["error"]
+    assert (later["roles"], later["confirmed"]) == (found["roles"], found["confirmed"])
+    assert [voter["answers"] for voter in later["electorate"]["voters"]] == [True, False, False]
+
+
+def luminance(colour):
+    """As in WCAG, with the 0.05 that its ratio of contrast adds."""
+    linear = [((part / 255 + 0.055) / 1.055) ** 2.4 for part in colour]
+    return 0.2126 * linear[0] + 0.7152 * linear[1] + 0.0722 * linear[2] + 0.05
+
+
+def check_appearance(browser, path):
+    """The page fits and is legible on a phone and a desktop, light and dark. Leaves screenshots."""
+    for width, scheme in product((390, 1400), ("light", "dark")):
+        browser.emulate(width=width, dark=scheme == "dark")
+        browser.screenshot(f"{path}-{width}-{scheme}.png", whole=True)
+        assert browser.run("document.documentElement.scrollWidth") <= width
+        paper, *inks = map(luminance, browser.run(COLOURS))
+        assert (paper < 0.5) == (scheme == "dark")
+        assert min(max(ink / paper, paper / ink) for ink in inks) >= 4.5
+    assert browser.errors == []
+
+
+@pytest.mark.slow
+def test_the_page_shows_the_cluster_state_before_and_during_a_partition(nodes, url, tmp_path):
+    n1, n2, n3 = nodes.nodes
+    ask(n2, "elect", HOSTILE, "--reason", "why not")
+    ask(n1, "elect", LONG, "--reason", "kernel upgrade of n3, which took longer than planned")
+    n3.polity("run", "backup", "--slot-id", "7", "--", "false")
+    rows = "document.querySelectorAll('tbody tr').length"
+    with Browser(tmp_path / "profile") as browser:
+        browser.open(url)
+        browser.wait_for("document.querySelector('#headline').innerText == 'Work is not being done: backup.'")
+        text = browser.run("document.body.innerText")
+        assert HOSTILE in text
+        assert "why not" in text
+        assert (browser.run(rows), browser.run("document.images.length")) == (3, 0)
+        check_appearance(browser, tmp_path / "3-roles")
+        browser.emulate(width=390)
+        assert browser.run(ROOM_BESIDE_LONG_HOLDER) > 100
+
+        with n3.serf() as serf, Polity(serf, state_dir=str(n3.state_dir)) as library:
+            for number in range(497):
+                library.run_election(f"shard-{number}").result()
+        browser.wait_for("document.querySelector('#all').innerText == 'Show all 500'")
+        check_appearance(browser, tmp_path / "500-roles")
+        assert "shard-2\n" in browser.run("document.querySelector('#roles').innerText"), "not after shard-199"
+
+        # For n1 this is a partition.
+        n2.pause()
+        n3.pause()
+        browser.wait_for("document.querySelector('#headline').innerText == 'n1 cannot reach a quorum.'")
+        assert "as they were at" in browser.run("document.querySelector('#detail').innerText")
+        assert HOSTILE in browser.run("document.querySelector('#roles').innerText")
+        check_appearance(browser, tmp_path / "partition")
+        assert browser.run(f"document.querySelector('#all').click(); {rows}") == 500
+
+
+def cells(role):
+    """A script for the texts of a role's row, by the classes of its cells."""
+    return f"""Object.fromEntries([...document.querySelectorAll('tbody tr')]
+        .filter((row) => row.firstChild.innerText == {json.dumps(role)})
+        .flatMap((row) => [...row.querySelectorAll('td')]).map((td) => [td.classList[0], td.innerText]))"""
+
+
+def text_of(selector):
+    return f"document.querySelector({selector!r}).innerText"
+
+
+@pytest.mark.release
+def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
+    db1, db2, db3 = (nodes := cluster(3, **OPTIONS)).nodes
+    with Browser(tmp_path / "profile") as browser:
+
+        def look_when(script, state):
+            browser.wait_for(script)
+            check_appearance(browser, tmp_path / state)
+
+        wait_for(lambda: get(db1, "/health")[0] == 200, 20, "the agent to start")
+        browser.open(url_of(db1))
+        look_when(f"{text_of('#headline')} == 'db1 is not part of a cluster yet.'", "unfounded")
+        assert "polity found" in browser.run(text_of("#advice"))
+
+        with at_work(nodes), ExitStack() as runs:
+            look_when(f"{cells('web')}.waiting?.length == 8 && {cells('backup')}.runs", "healthy")
+            assert browser.run(text_of("#headline")) == "All work is being done: 1 service and 1 job."
+            row = browser.run(cells("web"))
+            assert row["holder"] == f"db1 {host_of(db1)}\nterm 1"
+            assert sorted(row["waiting"].split(", ")) == ["db2", "db3"]
+            assert browser.run(text_of("#voters")).split()[-2:] == ["db3", host_of(db3)]
+
+            for slot, command in enumerate(("true", "false", "true"), start=1):
+                db2.polity("run", "report", "--slot-id", str(slot), "--", command)
+            db2.polity("run", "import", "--", "false")
+            runs.enter_context(db2.popen("run", "import", *FOREVER))
+            runs.enter_context(db2.popen("run", "report", "--slot-id", "4", *FOREVER))
+            is_running = f"{cells('report')}.state == 'running' && {cells('import')}.term == 3"
+            look_when(is_running, "running")
+            assert browser.run(cells("import"))["why"] == ""
+            changes = browser.run(text_of("#changes"))
+            assert "import was acquired by db2 again" in changes
+            assert "term 3 · the previous command ended with 1" in changes
+
+            for node in nodes.nodes:
+                node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
+            look_when(f"{cells('api')}.state?.startsWith('keeps failing')", "bad-deploy")
+            assert browser.run(text_of("#headline")) == "Work is not being done: api."
+            assert "on db1, db2, db3: the command ended with 1" in browser.run(text_of("#problems"))
+            polity(db1, "forget", "api")
+
+            polity(db3, "elect", "--", UNRULY)
+            runs.enter_context(db3.popen("run", "sync", "--slot-id", "1", *FOREVER))
+            browser.wait_for(f"{cells('sync')}.state == 'running'")
+            db3.kill()
+            look_when(f"{cells(UNRULY)}.help", "dead-holder")
+            browser.wait_for(f"{text_of('#headline')}.endsWith('; node db3 is down.')")
+            assert browser.run(cells(UNRULY))["holder"].endswith("has failed")
+            assert "on db3, started, but the node is down" in browser.run(text_of("#jobs"))
+            command = browser.run(cells(UNRULY))["help"].splitlines()[-1]
+            assert shlex.split(command) == [
+                "polity",
+                "recall",
+                "--holder",
+                "db3",
+                "--term",
+                "1",
+                "--",
+                UNRULY,
+            ]
+            for role in (UNRULY, "sync"):
+                polity(db2, *shlex.split(browser.run(cells(role))["help"].splitlines()[-1])[1:])
+            look_when(f"{cells('sync')}.state.startsWith('interrupted')", "slots")
+            assert browser.run(cells(UNRULY))["holder"] == "vacant"
+            marks = browser.run("[...document.querySelectorAll('#jobs .mark')].map((it) => it.classList[1])")
+            assert sorted(marks) == ["cut_off", "done", "done", "failed", "running", "running"]
+
+            db2.pause()  # for db1 this is a partition
+            look_when(f"{text_of('#headline')} == 'db1 cannot reach a quorum.'", "cut-off")
+            assert "or db1 itself is partitioned and the cluster continues" in browser.run(text_of("#detail"))
+            assert "help" not in browser.run(cells("scheduler"))
+
+
+@pytest.mark.release
+def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_path):
+    n1, n2, _ = nodes.nodes
+    ask(n1, "elect", "db")
+    assert n1.polity("pause", "db", "--reason", HOSTILE).returncode == 0
+    assert n2.polity("drain", "--reason", "new kernel").returncode == 0
+    assert [row["role"] for row in status(url)["roles"]] == ["db"]
+    with Browser(tmp_path / "profile") as browser:
+        browser.open(url)
+        browser.wait_for("document.querySelectorAll('#maintenance li').length == 2")
+        shown = browser.run("document.querySelector('#maintenance').innerText")
+        assert all(text in shown for text in ("n2 is drained", "new kernel", "db is paused", HOSTILE))
+        text = browser.run("document.body.innerText")
+        assert not any(word in text for word in ("polity:drained", "(paused)", "unknown to Serf"))
+        assert browser.run("document.images.length") == 0
+        check_appearance(browser, tmp_path / "maintenance")
+
+
+@pytest.mark.release
+def test_the_page_shows_a_pin_with_its_reason(nodes, url, tmp_path):
+    with nodes["n1"].popen(
+        "run", "db", "--wait", "--lease", "30", "--", "sh", "-c", "echo; exec sleep 600"
+    ) as run:
+        run.stdout.readline()
+        with open_session(settings.load(environ=nodes["n1"].env)) as session, session.changing_work_locks():
+            lock = session.elect(lock_of("db")).tenure
+            pins.pin(session, lock_of("db"), lock, HOSTILE, Deadline(20))
+        with Browser(tmp_path / "profile") as browser:
+            browser.open(url)
+            browser.wait_for("document.querySelectorAll('#maintenance li').length == 1")
+            shown = browser.run("document.querySelector('#maintenance').innerText")
+            assert all(text in shown for text in ("db is pinned", HOSTILE))

@@ -1,0 +1,144 @@
+"""Runs the examples of elections.md as written, as an ordinary user, with real Serf agents and cron.
+
+`test_serf_handlers.py` covers the handlers.
+"""
+
+import re
+import shlex
+import time
+
+import pytest
+
+from tests.real.hosts.hosts import on_all, wait_for
+from tests.real.hosts.machine import ROOT
+from tests.real.hosts.tutorial import steps, without_time
+from tests.real.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
+from tests.support.pages import blocks
+
+GUIDE = "docs/guides/elections.md"
+_RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
+
+
+def install(host):
+    """Give ops the guide's files, and stand-ins for the reader's own scripts."""
+    configure, _, runbook = blocks("guides/elections", "sh")
+    add_user(host)
+    host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/"))
+    host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
+    host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
+    files = {"runbook": runbook, "promote": _RECORD_CALL, "send-report": _RECORD_CALL}
+    for name, text in files.items():
+        host.install(f"{HOME}/bin/{name}", text, mode=0o755)
+    host.do(as_ops(f"{SERF_ENV}\n{configure}"))
+
+
+def calls(site, script):
+    path = site.shared / script
+    return [line.split() for line in path.read_text().splitlines()] if path.exists() else []
+
+
+def follow(site, heading):
+    for name, command, shown in steps(GUIDE, heading):
+        done = site[name].run(as_ops(command))
+        output = done.stdout + done.stderr
+        assert set(map(without_time, shown)) <= set(map(without_time, output.splitlines())), output
+        assert done.returncode == (3 if output.startswith("polity: db1 holds") else 0), output
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_examples_in_the_elections_guide_work(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf(host)
+    for name, command, _ in steps(GUIDE, "Setting up"):
+        site[name].do(as_ops(command))
+    follow(site, "From a shell")
+
+    # db1 gets the role, so that its death makes cron take over.
+    db1.do(as_ops("polity elect report"))
+    crontab = "".join(blocks("guides/elections", "crontab")[:2])
+    on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
+    db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
+    on_all(site, "systemctl enable --now cron")
+
+    assert [host.do(as_ops("bin/runbook")) for host in (db1, db2)] == [
+        "",
+        "Not promoting: db1 holds primary (term 3)\n",
+    ]
+    assert calls(site, "promote") == [["db1", "3"]]
+    example = blocks("guides/elections", "python")[0]
+    program = as_ops(f"/opt/polity/bin/python -c {shlex.quote(example)}")
+    assert [host.do(program) for host in (db2, db3)] == [
+        "leading in term 1\n",
+        "not leading: db2 holds indexer (term 1)\n",
+    ]
+
+    def wait_until_cron_is_idle():
+        wait_for(
+            lambda: (
+                5 < time.time() % 60 < 45
+                and all(host.run("pgrep -f 'elec[t] report'").returncode for host in site.hosts if host.is_on)
+            ),
+            90,
+            "the cron jobs to exit",
+        )
+
+    wait_for(lambda: calls(site, "send-report"), 150, "the first report")
+    wait_until_cron_is_idle()
+    before = calls(site, "send-report")
+    assert {name for (name,) in before} == {"db1"}
+    site.pull_plug(db1)
+    wait_for(lambda: calls(site, "send-report") != before, 150, "a report from another node")
+    wait_until_cron_is_idle()
+    after = calls(site, "send-report")[len(before) :]
+    assert [name for (name,) in after] == db2.do(as_ops("polity who -q report")).split()
+    subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
+    assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
+    follow(site, "When a holder dies")
+
+    site.plug_in(db1)
+    start_serf(db1, start_join=["10.0.0.2:8946"])
+    log = f"{HOME}/.local/state/polity/polity@db1.log"
+    wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
+    assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
+
+    table = blocks("guides/elections", "toml")[0]
+    db2.do(as_ops(f"printf %s {shlex.quote(table)} >>~/.config/polity/polity.toml; polity agent --reload"))
+    assert db2.do(as_ops("polity who -q primary")) == "db2\n", "the RPC token is still found"
+
+
+def test_the_readme_has_the_crontab_of_the_guide():
+    assert "".join(blocks("guides/elections", "crontab")[:2]) in (ROOT / "README.md").read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(600)
+def test_the_timer_skips_a_loser_and_fails_without_a_quorum(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf(host)
+        for unit in blocks("guides/elections", "ini"):
+            host.install(unit.splitlines()[0].removeprefix("# "), unit)
+    for name, command, _ in steps(GUIDE, "Setting up"):
+        site[name].do(as_ops(command))
+    db1.do(as_ops("polity elect report"))
+
+    for host in (db2, db1):
+        host.do("systemctl daemon-reload; systemctl start report.service")
+    assert calls(site, "send-report") == [["db1"]]
+    assert db2.run("systemctl is-failed report.service").returncode != 0
+    db1.do("systemctl enable --now report.timer")
+    assert db1.do("systemctl is-active report.timer") == "active\n"
+    db1.do("systemctl stop report.timer report.service")
+
+    before = calls(site, "send-report")
+    site.pull_plug(db2)
+    site.pull_plug(db3)
+    assert db1.run("systemctl start report.service").returncode != 0
+    assert db1.do("systemctl is-failed report.service") == "failed\n"
+    assert calls(site, "send-report") == before

@@ -1,0 +1,71 @@
+"""`polity init`, `join` and generated lines on a Serf cluster that an ordinary user runs."""
+
+import json
+
+import pytest
+
+from tests.real.hosts.hosts import wait_for
+from tests.real.hosts.users_serf import (
+    HOME,
+    RPC_ADDR,
+    SERF_ENV,
+    TOKEN,
+    add_user,
+    as_ops,
+    start_serf,
+    wait_for_serf,
+)
+
+
+@pytest.fixture
+def host(site_of):
+    (host,) = site_of(1).hosts
+    add_user(host)
+    start_serf(host)
+    return host
+
+
+@pytest.mark.slow
+def test_init_and_join_create_no_second_cluster_if_serf_is_already_running(host):
+    for command in ("polity init", "polity join 10.0.0.2 --no-key"):
+        done = host.run(command)
+        assert done.returncode == 8
+        assert f"add `--rpc-addr {RPC_ADDR}`" in done.stderr
+    assert host.run("polity init --rpc-addr 127.0.0.1:9999").returncode == 7
+    host.do(f"SERF_RPC_ADDR={RPC_ADDR} POLITY_RPC_USER=ops polity init")
+    host.do("test ! -e /var/lib/serf/keyring; test ! -e /etc/serf/polity.json")
+    assert 'rpc_user = "ops"' in host.read("/etc/polity/polity.toml")
+    assert f"answers at {RPC_ADDR}" in host.run(as_ops("polity doctor")).stdout
+    assert "correct rpc_addr in that file" in host.run("polity init --rpc-addr 127.0.0.1:9999").stderr
+
+
+@pytest.mark.slow
+def test_the_hook_votes_as_the_user_of_serf(host):
+    notes = host.run(f"polity serf-config --rpc-addr {RPC_ADDR}").stderr
+    assert "`install -d -o ops /var/lib/polity`" in notes
+    assert "Serf requires an RPC token" in notes
+
+    init = f"polity init --hook --expect 1 --rpc-addr {RPC_ADDR} --json"
+    (restart,) = json.loads(host.do(init))["by_hand"]
+    host.do(f"kill $(cat {HOME}/serf.pid)")
+    wait_for(lambda: host.run(f"kill -0 $(cat {HOME}/serf.pid)").returncode, 30, "Serf to exit")
+    host.do(f"setsid -f >/dev/null 2>&1 {restart}")
+    wait_for_serf(host)
+    assert "rack=7" in host.do(f"{SERF_ENV} serf members")
+    assert json.loads(host.do(init, timeout_s=90))["outcome"] == "ready"
+    assert host.do("stat -c %U /var/lib/polity/*.ledger") == "ops\n"
+    assert host.do(as_ops("polity elect primary --timeout 50")) == "db1 holds primary (term 1)\n"
+
+
+@pytest.mark.slow
+def test_a_generated_cron_line_reaches_the_users_serf(host):
+    host.do("rmdir /run/systemd/system")  # polity then finds no systemd
+    add = "polity job add backup --at '* * * * *' -- echo ran"
+    assert "does not inherit SERF_RPC_AUTH" in host.run(as_ops(f"{SERF_ENV} {add}")).stderr
+    host.install(f"{HOME}/.config/polity/token", TOKEN)
+    host.install(f"{HOME}/.config/polity/polity.toml", f'rpc_addr = "{RPC_ADDR}"\nrpc_auth_file = "token"')
+    host.do(
+        as_ops("setsid -f polity agent --vote >agent.log 2>&1; polity found --expect 1 --wait --timeout 50")
+    )
+    # The line does not run as root, because it reads a configuration file that belongs to ops.
+    assert host.do(as_ops(host.run(as_ops(add)).stdout.partition(" ops ")[2])) == "ran\n"

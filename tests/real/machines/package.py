@@ -1,0 +1,31 @@
+"""Makes the Debian package for the machines. It brings its bytecode, which is slow to compile there."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from tests.real.hosts.machine import ROOT
+from tests.real.hosts.package import run
+
+
+def build(folder: Path) -> Path:
+    run("scripts/package", folder)
+    return next(folder.glob("polity_*.deb"))
+
+
+def with_current_code(built: Path, folder: Path) -> Path:
+    """Returns a copy of a package with the checkout's code and samples."""
+    root = folder / "package"
+    if not root.exists():
+        run("dpkg-deb", "--raw-extract", built, root)
+    code = root / "usr/lib/python3/dist-packages/polity_cli"
+    no_bytecode = shutil.ignore_patterns("__pycache__")
+    shutil.copytree(ROOT / "polity_cli", code, ignore=no_bytecode, dirs_exist_ok=True)
+    shutil.copytree(ROOT / "docs/samples", root / "usr/share/polity/docs/samples", dirs_exist_ok=True)
+    users_of_cronsim = run("grep", "-rl", "^from cronsim", code).splitlines()
+    run("sed", "-i", "s/^from cronsim/from polity_cli.cronsim/", *users_of_cronsim)  # as scripts/package does
+    run("env", "-i", "/usr/bin/python3", "-m", "compileall", "-q", "-s", root, "-p", "/", code)
+    current = folder / "current.deb"
+    run("dpkg-deb", "--root-owner-group", "-Znone", "--build", root, current)
+    return current

@@ -1,0 +1,145 @@
+"""Transfers on simulated voters, with scripted reports. n1 has the service db, and n2 stands by."""
+
+import pytest
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.places import Place
+from polity_cli.core.consensus.tenure import PAUSED, VACANT
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations import own_voter, uses
+from polity_cli.core.wire.report import NodeReport, WorkReport
+from polity_cli.errors import BadInput, Pinned, StillWorking
+from polity_cli.monitoring.status.role_log import LoggedMove, move_of
+from polity_cli.monitoring.view import reader
+from polity_cli.roles.run import pins
+from polity_cli.services.maintenance.pin_checks import unless_pinned
+from polity_cli.services.maintenance.retry_loop import RetryLoop, operation_deadline
+from polity_cli.services.maintenance.transfer import Transfer, TransferRequest
+from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
+from tests.proofs.simulator.dialer import SimSerf
+
+DUMP = WorkReport("dump", with_service="db")
+
+
+@pytest.fixture
+def reports(monkeypatch):
+    by_node = {
+        "n1": NodeReport(work=(WorkReport("db", phase="up", phase_s=60, seat="db", term=1), DUMP)),
+        "n2": NodeReport(work=(WorkReport("db", phase="standby"), DUMP)),
+    }
+    monkeypatch.setattr(reader, "read_reports", lambda *_, **__: dict(by_node))
+    return by_node
+
+
+@pytest.fixture
+def cluster(simulated, reports):
+    made = simulated(3)
+    n1 = made.session("n1")
+    uses.record(n1, "db", RoleUse(Kind.SERVICE), n1.elect("db", leased=True).tenure, operation_deadline())
+    made.session("n2").leases.renew_place("db", Place("n2", 0, 2, 0), 600, deadline=operation_deadline())
+    return made
+
+
+def transfer(cluster, to="n2", role="db", **options):
+    """Return the new tenure and the warnings."""
+    work = Transfer(TransferRequest(to, **options))
+    retries = RetryLoop(cluster.client("n3").session, Deadline(30), Stop(), print)
+    if options.get("wait_for_jobs"):
+        outcome = work.attempt_after_jobs(retries, role)
+    else:
+        outcome = work.attempt(cluster.session("n3"), role, deadline=operation_deadline())
+    if options.get("until_up"):
+        work.await_service(retries, outcome)
+    return outcome.tenure, work.warnings
+
+
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("options", [{}, {"to": "n3", "force": True}])
+def test_the_transfer_of_a_service_expires_but_is_not_logged_as_a_failover(cluster, options, is_paused):
+    n1 = cluster.session("n1")
+    if is_paused:
+        n1.transfer("db", PAUSED, anew=True)
+    tenure, _ = transfer(cluster, **options)
+    assert tenure.is_leased
+    assert move_of(*n1.tenures("db", limit=2)) is LoggedMove.TRANSFER
+
+
+@pytest.mark.parametrize("is_lock", [False, True])
+def test_an_elected_role_and_a_lock_without_a_waiter_move_permanently(cluster, is_lock):
+    cluster.session("n1").elect("other", leased=is_lock)
+    tenure, _ = transfer(cluster, role="other", force=is_lock)
+    assert (tenure.holder, tenure.is_leased) == ("n2", False)
+
+
+def test_a_target_without_a_report_is_refused_only_if_it_ignores_pings(cluster, reports):
+    reports.clear()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(SimSerf, "query", lambda *_, **__: [])
+        with pytest.raises(BadInput, match="n2 does not respond, so nothing was transferred"):
+            transfer(cluster)
+    tenure, warnings = transfer(cluster)
+    assert (tenure.term, warnings) == (3, [])
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_transfer_reports_the_job_that_it_interrupts(cluster, force):
+    cluster.session("n1").elect("dump", leased=True)
+    tenure, warnings = transfer(cluster, force=force)
+    assert tenure.holder == "n2"
+    assert warnings == ["the job dump is running with db on n1, and will be interrupted"]
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_a_transfer_can_wait_for_the_job(cluster, force):
+    n1 = cluster.session("n1")
+    n1.elect("dump", leased=True)
+    with pytest.raises(StillWorking, match="db has not been transferred: the job dump is running"):
+        transfer(cluster, wait_for_jobs=True, force=force)
+    cluster.at(cluster.now_s + 10, n1.recall, "dump")
+    tenure, warnings = transfer(cluster, wait_for_jobs=True, force=force)
+    assert (tenure.term, warnings, n1.tenure_of("dump").holder) == (3, [], None)
+
+
+def test_an_unresponsive_holder_may_be_running_a_job(cluster, reports):
+    del reports["n1"]
+    with pytest.raises(StillWorking, match="n1 does not report whether a job is running"):
+        transfer(cluster, wait_for_jobs=True)
+
+
+def test_a_target_that_stops_responding_is_not_up_although_it_has_a_lease(cluster, reports):
+    cluster.before("transfer", reports.clear)
+    cluster.at(
+        cluster.now_s + 2, cluster.session("n2").leases.renew, "db", 3, 60, deadline=operation_deadline()
+    )
+    with pytest.raises(StillWorking, match="db is not up yet on n2"):
+        transfer(cluster, until_up=True)
+
+
+def test_a_holder_that_has_just_died_is_not_up_although_it_has_a_lease(cluster, reports, monkeypatch):
+    reports.clear()
+    cluster.session("n1").leases.renew("db", 1, 60, deadline=operation_deadline())
+    transfer(cluster, to="n1", until_up=True)
+    monkeypatch.setattr(SimSerf, "query", lambda *_, **__: [])
+    with pytest.raises(StillWorking, match="db is not up yet on n1"):
+        transfer(cluster, to="n1", until_up=True)
+
+
+def test_the_recall_of_an_elected_role_reads_no_work_lock(cluster, monkeypatch):
+    n1 = cluster.session("n1")
+    n1.elect("leader")
+    monkeypatch.delattr(Session, "query")
+    assert unless_pinned(n1, n1.recall)("leader", deadline=operation_deadline(), retry=False).tenure.is_vacant
+
+
+def test_a_recall_reports_a_pin_that_this_ledger_has_missed(cluster, monkeypatch):
+    n1, n2 = cluster.session("n1"), cluster.session("n2")
+    with n1.changing_work_locks():
+        lock = n1.elect(lock_of("db")).tenure
+    pins.pin(n1, lock_of("db"), lock, "", operation_deadline())
+    outdated = {"db": VACANT.filled_by("n3", b"long ago")}
+    monkeypatch.setattr(own_voter, "latest", lambda _, name: outdated.get(name, VACANT))
+    cluster.at(cluster.now_s + 3, n1.elect, "db")  # The supervisor acquires its role again.
+    with pytest.raises(Pinned):
+        unless_pinned(n2, n2.recall)("db", deadline=operation_deadline(), retry=False)

@@ -1,8 +1,0 @@
-"""The fixtures that the tests of this folder share."""
-
-import pytest
-
-
-@pytest.fixture
-def fast(monkeypatch):
-    monkeypatch.setattr("polity_cli.transport.exchange.server._POLL_EVERY_S", 0.05)
