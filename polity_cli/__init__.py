@@ -7,6 +7,10 @@ because `polity-hook` imports this package for every query and does not need the
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from polity_cli import old_names
+
+old_names.install()
+
 __all__ = [
     "BadConfiguration",
     "BadInput",

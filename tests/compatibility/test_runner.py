@@ -9,7 +9,7 @@ import pytest
 
 
 @pytest.mark.slow
-def test_a_waiting_run_of_an_earlier_version_starts_again_after_an_upgrade(tmp_path):
+def test_a_waiting_run_of_an_earlier_version_starts_again_after_an_upgrade(wheel, tmp_path):
     """It imports `polity_cli.runner` when it has won its role."""
     program = tmp_path / "polity"
     program.write_text(
@@ -22,8 +22,7 @@ def test_a_waiting_run_of_an_earlier_version_starts_again_after_an_upgrade(tmp_p
         "    from polity_cli import runner\n"
         "signal.sigtimedwait([signal.SIGALRM], 1.5)\n"
     )
-    done = subprocess.run(
-        [sys.executable, program, "run", "web", "--", "serve"], capture_output=True, text=True, check=True
-    )
+    command = [sys.executable, program, "run", "web", "--", "serve"]
+    done = subprocess.run(command, env={"PYTHONPATH": str(wheel)}, capture_output=True, text=True, check=True)
     first, second = done.stdout.splitlines()
     assert first == second, "the same process with the same arguments"

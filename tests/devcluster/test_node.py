@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import DevCluster, DevNode, Settings, wait_for
-from polity_cli.devcluster.guard import Guard
+from polity_cli.devcluster.children import Children
 from polity_cli.devcluster.loopback import claim_network
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.system.processes import is_running
@@ -23,7 +23,7 @@ def pids(node: DevNode) -> list[int | None]:
 
 @pytest.mark.parametrize("keyword", ["guard", "children"])
 def test_a_node_is_killed_when_its_guard_is_closed(tmp_path, keyword):
-    network, guard = claim_network(1), Guard()
+    network, guard = claim_network(1), Children()
     try:
         node = DevNode(
             "n1",

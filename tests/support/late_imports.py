@@ -276,6 +276,22 @@ def _reachable(code, names):
     return reached
 
 
+def second_copies(release, current, old, new):
+    """Yield the classes that the `new` modules define again.
+
+    `is`, `isinstance`, `except` and `match` tell the two copies apart, and so do the members of an enum. The
+    public classes of a version have unique names (`tests/project/test_class_names.py`).
+    """
+    originals = {name: module for module in old for name in classes_in(text_of(release, module))}
+    for module in new:
+        for name in classes_in(text_of(current, module)) & originals.keys():
+            yield f"{module} is a second copy of `{name}` in the loaded {originals[name]}"
+
+
+def classes_in(text):
+    return set(re.findall(r"^class ([A-Z]\w*)", text, re.MULTILINE))
+
+
 def _observe(*arguments):
     process = Process(*arguments)
     return process.unread_files(), list(process.attempts())
@@ -290,10 +306,10 @@ def main():
     for kind, modules in json.loads(sys.argv[4]).items():
         files, attempts = in_child(partial(_observe, release, current, site, modules))
         imports = {}
-        for target, error, *details in attempts:
+        for target, error, names, old, new in attempts:
             faults = imports.setdefault(target.removeprefix(f"{PACKAGE}."), [])
-            found = [error] if error else missing_names(release, current, *details)
-            faults[:] = sorted({*faults, *found})
+            found = [error] if error else missing_names(release, current, names, old, new)
+            faults[:] = sorted({*faults, *found, *second_copies(release, current, old, new)})
         result[kind] = {"imports": imports, "files": files}
     json.dump(result, sys.stdout)
 

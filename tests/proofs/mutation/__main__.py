@@ -102,9 +102,17 @@ def _source_file(text: str) -> str:
 
 
 def _tests_for(files: list[str]) -> list[str]:
-    packages = targets.TESTED_PACKAGES | {Path(path).parts[1] for path in files if path not in targets.FILES}
-    candidates = [Path("tests", prefix + name) for name in sorted(packages) for prefix in ("", "test_")]
+    packages = targets.TESTED_PACKAGES | {_package_of(path) for path in files if path not in targets.FILES}
+    candidates = [Path("tests", name) for name in sorted(packages)]
     return [str(path) for path in [*candidates, *sorted(QUICK_SIMULATIONS)] if path.exists()]
+
+
+def _package_of(path: str) -> str:
+    """Return the path, relative to `tests/`, of the tests for this source file."""
+    _, first, *rest = Path(path).parts
+    if first in targets.TIERS:
+        return f"{first}/{rest[0]}"
+    return {"api.py": "library", "hook.py": "agent"}.get(first, first if rest else f"test_{first}")
 
 
 def main() -> int:

@@ -32,7 +32,11 @@ import pickle, sqlite3, sys
 from polity_cli.voter import handler
 from polity_cli.voter.ledger import Ledger
 
-for node, (voter, messages) in pickle.load(sys.stdin.buffer).items():
+class Unpickler(pickle.Unpickler):
+    def find_class(self, module, name):
+        return super().find_class(module.replace(".core.", "."), name)
+
+for node, (voter, messages) in Unpickler(sys.stdin.buffer).load().items():
     Ledger.open(f"{node}.db", node).close()
     db = sqlite3.connect(f"{node}.db")
     with db:

@@ -23,7 +23,7 @@ from tests.real.cluster.runs import TIGHT, clock, last_alive, pid_in, start_of_s
 from tests.support.commands import listener
 from tests.support.needs import demand
 from tests.support.privileges import AS_NOBODY
-from tests.support.releases import LATEST, ROOT, exported, install, use
+from tests.support.releases import LATEST, exported, install, replace_package, use
 from tests.support.terminals import CTRL_BACKSLASH, CTRL_C, CTRL_Z, TIMEOUT_S, LoginShell
 
 pytestmark = pytest.mark.slow
@@ -803,8 +803,7 @@ def test_a_cluster_upgrades_node_by_node_under_a_suspended_lock(type_job, cluste
     job = type_job(f"{POLITY} run {role} --lease {lease_s} -- sh step", node=holder)
     job.suspend()
     for node in (other, holder, last):
-        shutil.rmtree(installed[node.name] / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", installed[node.name] / "polity_cli")
+        replace_package(installed[node.name])
         install(node, installed[node.name])
         wait_for(lambda: role in suspended_roles(other), TIMEOUT_S, "the status to show the lock")
     contender = other.polity("run", role, "--take-over", "--wait-for", str(lease_s + 1), "--", "true")

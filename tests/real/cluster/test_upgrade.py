@@ -12,7 +12,7 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.real.cluster.waiters import waiting
-from tests.support.releases import LATEST, RELEASES, ROOT, exported, install
+from tests.support.releases import LATEST, RELEASES, ROOT, exported, install, replace_package
 
 AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
 
@@ -93,8 +93,7 @@ def test_a_standby_whose_files_are_replaced_still_starts_its_command(earlier, tm
             run = subprocess.Popen([sys.executable, "-P", "-m", "polity_cli", *words], env=env, stderr=stderr)
         try:
             wait_for(lambda: "standing by" in log.read_text(), 30, "the run to stand by")
-            shutil.rmtree(earlier / "polity_cli")
-            shutil.copytree(ROOT / "polity_cli", earlier / "polity_cli")
+            replace_package(earlier)
             assert holder.polity("resign", "web", "--released").returncode == 0
             assert run.wait(60) == 42, log.read_text()
         finally:
@@ -139,8 +138,7 @@ def test_a_run_keeps_its_role_during_an_upgrade_and_hands_over_to_a_new_run(earl
         wait_for((tmp_path / "starts").exists, 30, "the old run to start its command")
         new = run("new", waiter, ROOT)
         wait_for(lambda: "standing by" in (tmp_path / "new.log").read_text(), 30, "the new run to stand by")
-        shutil.rmtree(earlier / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", earlier / "polity_cli")
+        replace_package(earlier)
         install(holder, ROOT)
         assert (old.poll(), (tmp_path / "starts").read_text()) == (None, "old\n")
         for name, process in ("old", old), ("new", new):
@@ -197,8 +195,7 @@ def test_holders_and_standbys_of_the_latest_release_survive_an_upgrade(cluster, 
         start_on(n1)
         wait_for(lambda: starts() == {"n1"}, 60, "the holders to start")
         stand_by(n2)
-        shutil.rmtree(files / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        replace_package(files)
         for node in nodes:
             install(node, files)
         stand_by(n3)
@@ -227,14 +224,13 @@ import polity_cli.transport.exchange.visit
 
 @pytest.mark.slow
 def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(cluster, tmp_path):
-    """Those modules are of the current version, and must work next to the ones of the release."""
+    """The wheel has those modules at their old paths."""
     files = exported(LATEST, tmp_path)
     env = cluster(3, voters="agent")["n1"].env | {"PYTHONPATH": str(files)}
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen([sys.executable, "-P", "-c", PROGRAM], env=env, text=True, **pipes) as program:
         assert program.stdout.readline() == "started\n"
-        shutil.rmtree(files / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        replace_package(files)
         output, errors = program.communicate("\n", 90)
     assert (program.returncode, output) == (0, "1\n"), errors
 
@@ -254,8 +250,7 @@ def test_agents_and_a_watcher_of_the_latest_release_keep_working_without_a_resta
     with changes.open("w") as output, subprocess.Popen(command, env=n3.env, stdout=output) as watcher:
         try:
             wait_for(lambda: "n1" in changes.read_text(), 60, "the watcher to start")
-            shutil.rmtree(files / "polity_cli")
-            shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+            replace_package(files)
             # Each decision needs the votes of all three agents.
             assert n1.polity("transfer", "web", "--to", "n2").returncode == 0
             assert n2.polity("elect", "web").returncode == 0
@@ -277,8 +272,10 @@ main()
 
 
 @pytest.mark.slow
-def test_an_election_of_the_latest_release_wins_after_an_upgrade(cluster, tmp_path):
-    """It loads today's code for --take-over, and passes its own objects to it."""
+def test_an_election_that_cannot_load_its_take_over_after_an_upgrade_fails_and_can_be_repeated(
+    cluster, tmp_path
+):
+    """With a second copy of the core, it would instead report a loss without having tried to take over."""
     files = exported(LATEST, tmp_path)
     n1, n2, _ = cluster(3, voters="agent").nodes
     assert n2.polity("elect", "first").returncode == 0
@@ -286,8 +283,8 @@ def test_an_election_of_the_latest_release_wins_after_an_upgrade(cluster, tmp_pa
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
     with subprocess.Popen(command, env=n1.env | {"PYTHONPATH": str(files)}, text=True, **pipes) as election:
         assert election.stdout.readline() == "started\n"
-        shutil.rmtree(files / "polity_cli")
-        shutil.copytree(ROOT / "polity_cli", files / "polity_cli")
+        replace_package(files)
         _, errors = election.communicate("\n", 90)
-    assert election.returncode == 0, errors
+    assert (election.returncode, "polity_cli.election.take_over" in errors) == (1, True), errors
+    assert n1.polity("elect", "web", "--take-over").returncode == 0
     assert json.loads(n2.polity("who", "web", "--json").stdout)["holder"] == "n1"

@@ -19,8 +19,7 @@ With socket activation, a client would otherwise wait forever for a daemon that 
 _RESTART_POLICY = re.compile(
     rf"^(    restart|        condition): ['\"]?(any|{AUTO_RESTART_POLICIES})", re.MULTILINE
 )
-_VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "..", "members", "compose_variables.yaml")
-"""It is in `members/`, because running supervisors up to 0.9.0 read it there."""
+_VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "compose_variables.yaml")
 
 
 class ComposeConfig(NamedTuple):
