@@ -1,4 +1,4 @@
-"""Each package imports only from packages in lower layers, and leaves the parts of the client alone."""
+"""The tiers, and the packages in each, import only from those below, and leave the client's parts alone."""
 
 from __future__ import annotations
 
@@ -8,28 +8,36 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.imports import PACKAGE, imports, imports_of
+from polity_cli.old_names import new_name
+from tests.support.imports import PACKAGE, TIERS, imports, imports_of
 
 # From the top down. Packages of the same layer do not import each other.
-LAYERS = [
+ABOVE_THE_TIERS = [
+    ["__main__"],
     ["cli", "container", "testing"],
-    ["__init__", "agent", "hook", "devcluster", "edges", "runner", "successor", "caretaker", "settings"],
-    ["setup"],
-    ["api"],
-    ["doctor", "http", "library"],
-    ["jobs", "notify", "shutdown"],
-    ["status", "units", "maintenance", "reports"],
-    ["view"],
-    ["failover", "guard", "run", "watch"],
-    ["election"],
-    ["membership"],
-    ["operations"],
-    ["client"],
-    ["transport", "voter"],
-    ["config", "wire"],
-    ["serf"],
-    ["consensus", "system"],
-    ["errors", "hints", "version"],
+    ["__init__", "agent", "hook", "devcluster"],
+    ["setup", "api"],
+    ["doctor", "library"],
+]
+WITHIN_TIERS = {
+    "services": [["jobs", "shutdown"], ["units", "maintenance"]],
+    "monitoring": [["http", "notify"], ["status", "reports"], ["view"]],
+    "roles": [["run", "failover", "watch", "guard"]],
+    "core": [
+        ["election"],
+        ["membership"],
+        ["operations"],
+        ["client"],
+        ["voter", "transport"],
+        ["config", "wire"],
+        ["consensus"],
+    ],
+}
+BELOW_THE_TIERS = [["serf"], ["system"], ["errors", "hints", "version", "old_names"]]
+LAYERS = [
+    *ABOVE_THE_TIERS,
+    *([f"{tier}.{name}" for name in layer] for tier in TIERS for layer in WITHIN_TIERS[tier]),
+    *BELOW_THE_TIERS,
 ]
 LAYER_OF = {name: len(LAYERS) - at for at, names in enumerate(LAYERS) for name in names}
 
@@ -49,8 +57,8 @@ ROOMS = [
 ]
 
 # The election core is everything that these modules import, directly or not, and even inside a function.
-CORE_ENTRY_POINTS = ["cli.main", "cli.roles.elect", "voter.hook_event", "agent.daemon"]
-CORE_PACKAGES = {"cli", "agent"} | {name for name, layer in LAYER_OF.items() if layer <= LAYER_OF["election"]}
+CORE_ENTRY_POINTS = ["cli.main", "cli.roles.elect", "core.voter.hook_event", "agent.daemon"]
+CORE_PACKAGES = {"cli", "agent", "core", *(name for layer in BELOW_THE_TIERS for name in layer)}
 
 # The consensus package may not use the clock, random numbers, files or the network.
 PURE = {
@@ -65,6 +73,7 @@ PURE = {
     "hashlib",
     "unicodedata",
 }
+BELOW_CONSENSUS = {"core.consensus", "errors", "hints", "version"}
 
 # Above `core/operations/`, code uses the operations of a session, and not the parts that the session is made
 # of.
@@ -83,18 +92,27 @@ def client_parts(tree):
                     yield f"{owner}.{name}"
 
 
+def package_of(module):
+    """Return the entry of LAYERS that has a module, which is given without `polity_cli.`."""
+    parts = module.split(".")
+    if parts[0] in TIERS:
+        return ".".join(parts[:2])
+    return parts[0] if parts[0] in LAYER_OF else "__init__"  # a name in polity_cli/__init__.py
+
+
 def violations(package, source, folder):
     """Return what `source`, a file in `folder`, imports or uses although `package` may not."""
     found = []
     for module in imports(ast.parse(source), ".".join(folder.relative_to(PACKAGE.parent).parts)):
         top, _, rest = module.partition(".")
-        other = rest.partition(".")[0] or "__init__"
-        other = other if other in LAYER_OF else "__init__"  # a name in polity_cli/__init__.py
-        if top == "polity_cli" and other != package and LAYER_OF[other] >= LAYER_OF[package]:
+        other = package_of(rest) if top == "polity_cli" else None
+        if new_name(module):
+            found.append(f"{module} is an old name")
+        elif other and other != package and LAYER_OF[other] >= LAYER_OF[package]:
             found.append(f"{module} is not below {package}")
-        if top != "polity_cli" and package == "consensus" and module not in PURE:
+        elif package == "core.consensus" and other not in BELOW_CONSENSUS and module not in PURE:
             found.append(f"{module} is not pure")
-    if LAYER_OF[package] > LAYER_OF["operations"]:
+    if LAYER_OF[package] > LAYER_OF["core.operations"]:
         found += [f"{name} belongs to client/" for name in client_parts(ast.parse(source))]
     return found
 
@@ -103,10 +121,22 @@ def violations(package, source, folder):
     "path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE))
 )
 def test_a_package_imports_only_from_packages_below_it(path):
-    package = path.relative_to(PACKAGE).parts[0].removesuffix(".py")
-    if package == "run" and path.name in ("hold.py", "standby.py"):
-        package = "edges"
-    assert violations("cli" if package == "__main__" else package, path.read_text(), path.parent) == []
+    parts = path.relative_to(PACKAGE).with_suffix("").parts
+    if parts[0] in TIERS and parts[1] == "__init__":
+        assert list(imports_of(path)) == []
+        assert "Start with" in " ".join(ast.get_docstring(ast.parse(path.read_text())).split())
+    else:
+        assert parts[0] in (*TIERS, *LAYER_OF), "add it to a layer"
+        assert violations(package_of(".".join(parts)), path.read_text(), path.parent) == []
+
+
+def test_the_tests_mirror_the_tiers_and_group_the_rest():
+    tests = PACKAGE.parent / "tests"
+    assert len([path for path in tests.iterdir() if path.name != "__pycache__"]) <= 25
+    for tier in TIERS:
+        names = {path.parent.name for path in (tests / tier).glob("*/__init__.py")}
+        assert names
+        assert {f"{tier}.{name}" for name in names} <= LAYER_OF.keys()
 
 
 def files_loaded_by(module, package):
@@ -138,23 +168,26 @@ def test_the_election_core_imports_nothing_from_locks_jobs_services_or_monitorin
 
 
 def test_an_indirect_and_late_import_from_outside_the_core_is_found():
-    assert "agent/jobs.py imports jobs.inventory" in imports_leaving_the_core("agent.components")
+    assert "agent/jobs.py imports services.jobs.inventory" in imports_leaving_the_core("agent.components")
 
 
 def test_a_relative_import_in_the_init_file_of_a_core_package_is_found(tmp_path):
     (agent := tmp_path / "polity_cli/agent").mkdir(parents=True)
     (agent / "daemon.py").touch()
-    (agent / "__init__.py").write_text("from ..run.holder import Holder")
-    assert imports_leaving_the_core("agent.daemon", agent.parent) == ["agent/__init__.py imports run.holder"]
+    (agent / "__init__.py").write_text("from ..roles.run.holder import Holder")
+    assert imports_leaving_the_core("agent.daemon", agent.parent) == [
+        "agent/__init__.py imports roles.run.holder"
+    ]
 
 
 def room_of(module):
-    name = module.split(".")[2]
+    name = module.split(".")[3]
     return ROOMS.index("fences" if name == "watchdog_owner" else name)
 
 
 def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
-    for path in (PACKAGE / "units").rglob("*.py"):
+    assert (PACKAGE / "services" / "units").is_dir()
+    for path in (PACKAGE / "services" / "units").rglob("*.py"):
         module = ".".join(path.relative_to(PACKAGE.parent).with_suffix("").parts)
         for other in imports_of(path):
             if other.startswith("polity_cli.services.units."):
@@ -162,13 +195,13 @@ def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
 
 
 def test_the_holder_has_no_clock_and_no_input_or_output():
-    modules = set(imports_of(PACKAGE / "run" / "holder.py"))
+    modules = set(imports_of(PACKAGE / "roles" / "run" / "holder.py"))
     records = {"polity_cli.core.consensus.tenure", "polity_cli.errors", "polity_cli.roles.run.spec"}
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 
 def test_the_routing_rules_have_no_clock_and_no_input_or_output():
-    modules = set(imports_of(PACKAGE / "transport" / "exchange" / "routing.py"))
+    modules = set(imports_of(PACKAGE / "core" / "transport" / "exchange" / "routing.py"))
     others = {
         it
         for it in modules - PURE
@@ -181,7 +214,7 @@ def test_the_routing_rules_have_no_clock_and_no_input_or_output():
 
 
 def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
-    units = PACKAGE / "units"
+    units = PACKAGE / "services" / "units"
     of_resources = [units / "resources" / f"{name}.py" for name in ("starts", "unit_verdicts", "snapshot")]
     for path in [*(units / "supervisor" / "rules").glob("*.py"), *of_resources]:
         modules = set(imports_of(path))
@@ -195,7 +228,7 @@ def test_the_rules_of_a_supervisor_have_no_clock_and_no_input_or_output():
 
 @pytest.mark.parametrize("name", ["view", "standbys", "progress", "objections", "policy"])
 def test_the_functions_over_a_view_have_no_clock_and_no_input_or_output(name):
-    modules = set(imports_of(PACKAGE / "view" / f"{name}.py"))
+    modules = set(imports_of(PACKAGE / "monitoring" / "view" / f"{name}.py"))
     records = ("polity_cli.core.consensus.", "polity_cli.core.wire.", "polity_cli.monitoring.view.")
     others = {module for module in modules - PURE if not module.startswith(records)}
     assert others <= {"polity_cli.core.operations.seats", "polity_cli.serf.member_status"}, "only for names"
@@ -214,20 +247,25 @@ def test_there_are_no_circular_imports():
 @pytest.mark.parametrize(
     ("package", "source"),
     [
-        ("client", "from polity_cli.cli.roles import who"),
-        ("client", "def f():\n    from polity_cli import agent"),
-        ("client", "from ..run.holder import Holder"),
-        ("client", "from .. import agent"),
-        ("run", "import polity_cli.roles.watch.poller"),
-        ("consensus", "try:\n    pass\nexcept E:\n    import random"),
-        ("consensus", "if TYPE_CHECKING:\n    from polity_cli.core.wire.codec import Garbled"),
-        ("run", "self._session.ledger.lease(role)"),
+        ("core.client", "from polity_cli.cli.roles import who"),
+        ("core.client", "def f():\n    from polity_cli import agent"),
+        ("core.client", "from ...roles.run.holder import Holder"),
+        ("core.client", "from ... import agent"),
+        ("core.client", "from polity_cli.core import election"),
+        ("roles.run", "import polity_cli.roles.watch.poller"),
+        ("roles.run", "import polity_cli.monitoring.view.view"),
+        ("monitoring.http", "import polity_cli.services.units.definition"),
+        ("cli", "import polity_cli.consensus.tenure"),
+        ("core.consensus", "try:\n    pass\nexcept E:\n    import random"),
+        ("core.consensus", "from polity_cli.system.clock import now"),
+        ("core.consensus", "if TYPE_CHECKING:\n    from polity_cli.core.wire.codec import Garbled"),
+        ("roles.run", "self._session.ledger.lease(role)"),
         ("doctor", "from polity_cli.core.client.broadcast import Broadcaster"),
-        ("http", "ledger.remember(serials)"),
+        ("monitoring.http", "ledger.remember(serials)"),
     ],
 )
 def test_a_violation_is_found(package, source):
-    assert len(violations(package, source, PACKAGE / package)) == 1
+    assert len(violations(package, source, PACKAGE.joinpath(*package.split(".")))) == 1
 
 
 @pytest.mark.slow

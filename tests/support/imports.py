@@ -5,6 +5,8 @@ from importlib.util import resolve_name
 from pathlib import Path
 
 PACKAGE = Path(__file__).parents[2] / "polity_cli"
+TIERS = ("services", "monitoring", "roles", "core")
+"""From the top down."""
 
 
 def imports(tree, package="polity_cli"):

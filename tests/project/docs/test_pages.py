@@ -12,6 +12,7 @@ import polity_cli
 from polity_cli import errors, testing
 from tests.project.docs import cli_reference, json_reference
 from tests.project.docs.command_lines import ROOT, parse
+from tests.support.imports import TIERS
 from tests.support.pages import anchors
 from tests.support.releases import RELEASES
 from tests.support.shapes import mismatches
@@ -42,9 +43,9 @@ def test_every_command_has_a_valid_example() -> None:
 
 
 def test_the_developer_guide_lists_each_package() -> None:
-    packages = {path.parent.name for path in (ROOT / "polity_cli").glob("*/__init__.py")}
-    named = set(re.findall(r"`(\w+)/`", _text(ROOT / "docs/internals/developing.md")))
-    assert packages - named == set()
+    paths = [path for tier in ("", *TIERS) for path in (ROOT / "polity_cli" / tier).glob("*/__init__.py")]
+    picture = _FENCE.search(_text(ROOT / "docs/internals/developing.md").partition("## The tiers")[2])[0]
+    assert set(re.findall(r"(\w+)/(?!\w)", picture)) == {path.parent.name for path in paths}
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_NAMES)
@@ -116,4 +117,4 @@ def test_the_written_pages_stay_short_enough_to_read():
     generated = {ROOT / "docs/reference" / name for name in ("cli.md", "configuration.md", "json.md")}
     written = set((ROOT / "docs").rglob("*.md")) - generated
     words = sum(len(_text(page).split()) for page in written)
-    assert words <= 55_000, "rewrite the rule that a change outdates, instead of adding an exception"
+    assert words <= 54_000, "rewrite the rule that a change outdates, instead of adding an exception"

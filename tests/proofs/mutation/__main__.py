@@ -18,6 +18,7 @@ from tests.proofs.mutation.functions import Function, functions_in, namespace_of
 from tests.proofs.mutation.mutants import mutants_of
 from tests.proofs.mutation.suite import Mutant, Suite
 from tests.proofs.simulation.quick import QUICK_SIMULATIONS
+from tests.support.imports import TIERS
 
 
 class MutationRun:
@@ -110,7 +111,7 @@ def _tests_for(files: list[str]) -> list[str]:
 def _package_of(path: str) -> str:
     """Return the path, relative to `tests/`, of the tests for this source file."""
     _, first, *rest = Path(path).parts
-    if first in targets.TIERS:
+    if first in TIERS:
         return f"{first}/{rest[0]}"
     return {"api.py": "library", "hook.py": "agent"}.get(first, first if rest else f"test_{first}")
 

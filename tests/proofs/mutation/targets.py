@@ -26,7 +26,6 @@ _MODULES = {
 }
 FILES = [f"polity_cli/core/{module}.py" for modules in _MODULES.values() for module in modules.split()]
 
-TIERS = ("core", "roles", "monitoring", "services")
 TESTED_PACKAGES = {
     "cli",
     "core/client",
