@@ -15,7 +15,7 @@ from polity_cli.version import __version__
 
 SECTIONS = {
     "Leader election": ("agent", "elect", "who", "resign", "transfer", "recall", "leave"),
-    "Jobs and services": ("run", "job", "service", "slots"),
+    "Locks, jobs and services": ("run", "job", "service", "slots"),
     "Monitoring": ("status", "doctor", "roles", "members", "log", "watch", "notify", "metrics"),
     "Maintenance": ("drain", "undrain", "rebalance", "pin", "unpin", "pause", "resume", "clear", "forget"),
     "Setting up": ("demo", "init", "join", "export", "upgrade"),
@@ -147,10 +147,12 @@ def cli() -> None:
       @reboot {program} agent --vote --expect 3 --detach
       * * * * * {program} agent --vote --expect 3 --detach
 
-    polity also runs scheduled jobs and highly available services. Add them on each node that may run them,
-    and they fail over when a node dies.
+    polity also has locks, scheduled jobs and highly available services. A lock keeps a command from running
+    on two nodes at once. Add a job or service on each node that may run it, and it fails over when a node
+    dies.
 
     \b
+      polity run reindex -- run-reindex
       polity job add backup --at '0 3 * * *' -- run-backup
       polity service add nginx
       polity status

@@ -20,7 +20,14 @@ def test_the_list_of_commands_fits_into_80_columns() -> None:
 
 def test_the_main_help_page_starts_with_an_election() -> None:
     examples = re.findall(r"^    (polity .*)", polity("--help").stdout, re.MULTILINE)
-    assert [example.split()[1] for example in examples] == ["agent", "elect", "job", "service", "status"]
+    assert [example.split()[1] for example in examples] == [
+        "agent",
+        "elect",
+        "run",
+        "job",
+        "service",
+        "status",
+    ]
     for example in examples:
         parse(example.removesuffix(" &"))
 

@@ -42,6 +42,24 @@ from polity_cli.roles.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_at
 from polity_cli.roles.run.slots.cron import slot_of
 from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
 
+HEADINGS = {
+    "Waiting": ("--wait", "--wait-for", "--timeout", "--max", "--conflict-exit-code"),
+    "Failover": ("--lease", "--take-over", "--check", "--grace"),
+    "Scheduled jobs": ("--slot", "--slot-id", "--retries", "--retry-delay", "--rerun", "--start-within"),
+    "Stopping CMD": ("--max-runtime", "--stop-signal", "--kill-grace", "--no-new-privileges"),
+    "After CMD exits": ("--keep", "--keep-on-failure", "--leave-running", "--linger"),
+    "Health checks": (
+        "--health-cmd",
+        "--health-interval",
+        "--health-timeout",
+        "--health-retries",
+        "--health-start-period",
+    ),
+    "Reporting": ("--reason", "--report", "--verbose"),
+    "Common options": ("--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config", "--help"),
+}
+"""The sections of `polity run --help`, with their options."""
+
 
 class RunCommand(Command):
     """A command that passes the arguments of CMD through unchanged, including its options and any `--`."""
@@ -51,7 +69,14 @@ class RunCommand(Command):
 
 
 class LockCommand(RunCommand):
-    """A command that answers the options of other lock tools with its own equivalent."""
+    """`polity run`, which groups its options, and answers those of other lock tools with its equivalent."""
+
+    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        options = {name: option for option in self.get_params(ctx) for name in option.opts}
+        for heading, names in HEADINGS.items():
+            rows = [options[name].get_help_record(ctx) for name in names]
+            with formatter.section(heading):
+                formatter.write_dl([row for row in rows if row is not None])
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:

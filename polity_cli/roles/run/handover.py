@@ -9,6 +9,9 @@ has a *lease*. Before the command starts, and at every confirmation, the runner 
 The command may run that long only if both steps succeed, and this node still holds the role in the same term.
 The watchdog stops the command in time, even if the node is partitioned or suspended, or the runner has died.
 
+The usual way to renew a lease is two heartbeats, which perform these two steps in the memory of the voters'
+agents (`holding/confirmer.py`). Full queries record the first lease, and take over while heartbeats fail.
+
 The next holder asks a quorum for the latest lease and waits until it expires. This is sufficient because:
 
 - The two quorums share a voter, which knew about the lease when the next holder asked. If it did not, the
