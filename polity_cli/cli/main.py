@@ -10,17 +10,20 @@ from functools import partial
 from itertools import takewhile
 from typing import NoReturn
 
-import click
+from polity_cli.system.collector import collector_paused
 
-from polity_cli.cli.common import terminal
-from polity_cli.cli.common.answer import failure, report
-from polity_cli.cli.common.interruption import reraise_dropped_interruptions, stop_timer
-from polity_cli.cli.group import COMMANDS, cli
-from polity_cli.cli.guesses import typography_hint
-from polity_cli.errors import BadInput, PolityError, Unfit
-from polity_cli.system.process_exit import foreground_group, process_exit
-from polity_cli.system.shortage import shortage
-from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
+with collector_paused():
+    import click
+
+    from polity_cli.cli.common import terminal
+    from polity_cli.cli.common.answer import failure, report
+    from polity_cli.cli.common.interruption import reraise_dropped_interruptions, stop_timer
+    from polity_cli.cli.group import COMMANDS, cli
+    from polity_cli.cli.guesses import typography_hint
+    from polity_cli.errors import BadInput, PolityError, Unfit
+    from polity_cli.system.process_exit import foreground_group, process_exit
+    from polity_cli.system.shortage import shortage
+    from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
 
 _NOT_FOUND = 127
 _LINUX_COMMANDS = ("agent", "demo", "init", "job", "join", "run", "service", "upgrade")
@@ -29,10 +32,7 @@ _LINUX_COMMANDS = ("agent", "demo", "init", "job", "join", "run", "service", "up
 
 def main() -> NoReturn:
     """Run the command line in `sys.argv`, and exit with one of the documented exit codes."""
-    # Imports create tens of thousands of objects, none of them garbage. Freezing skips those of Python and
-    # click, and the default threshold would scan the rest again and again. A still higher threshold would let
-    # a service grow.
-    gc.freeze()
+    # Some commands import more as they run. A still higher threshold would let a service grow.
     gc.set_threshold(10_000)
     # Escape the characters of a name that the locale cannot encode, instead of failing.
     for stream in (sys.stdout, sys.stderr):
@@ -75,6 +75,9 @@ def _run_command() -> int:
 
             fork_runner()  # before the command's imports, which keeps the proxy small
         wake_main_thread_on_signals()
+        if command is not None:
+            with collector_paused():
+                cli.get_command(click.Context(cli), command)
         return cli.main(prog_name="polity", standalone_mode=False) or 0
     except SystemExit as stop:
         # Click exits after shell completion, which has no arguments, and with status 1 after any broken pipe.

@@ -54,7 +54,7 @@ from tests.bench.queue import measure_queue
 from tests.bench.recipes import measure_recipes
 from tests.bench.scale import measure_fan_out, measure_simulated_cron, measure_spares
 from tests.bench.soak import measure_long_life
-from tests.bench.start import measure_elect_start
+from tests.bench.start import measure_commands, measure_elect_start
 from tests.bench.status import measure_status
 from tests.bench.swap_time import measure_swap_time
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
@@ -139,6 +139,7 @@ def main() -> None:
     elif options.what == "start":
         with three_voters() as (node, _):
             measure_elect_start(report, 25 if options.quick else 100, node)
+            measure_commands(report, 25 if options.quick else 100, node)
     elif options.what == "takeover":
         measure_take_overs(report, 2 if options.quick else 10, options.lease)
     elif options.what == "recipes":

@@ -43,6 +43,19 @@ def measure_start(report, rounds, node):
             report.ratio(f"{name}: processor time, to {_RELEASE}", now, before, bar)
 
 
+def measure_commands(report, rounds, node):
+    """Measures the processor time of the most frequent commands, relative to the latest release."""
+    with TemporaryDirectory() as release:
+        assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
+        for words in (("elect", "start"), ("who", "start"), ("run", "start-run", "--", "true")):
+            times = {ROOT: [], release: []}
+            for _ in range(rounds + 2):
+                for source, taken in times.items():
+                    taken.append(_processor_s(_COMMAND, words, {**node.env, "PYTHONPATH": str(source)}))
+            now, before = (taken[2:] for taken in times.values())  # the first rounds warm the caches
+            report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, 0.97)
+
+
 def _processor_s(module, words, env):
     command = [sys.executable, "-P", "-c", f"from {module} import main; main()", *words]
     payload = codec.encode(Read(bytes(8), b"", 0, ""))
