@@ -30,7 +30,18 @@ class Device:
 
 def install(host):
     """Call this before any `--fence watchdog` on a host in namespaces."""
-    text = f"[Service]\nPrivateDevices=yes\nExecStart=\nExecStart=/opt/polity/bin/python -m {__name__}\n"
+    _replace_owner(host, f"/opt/polity/bin/python -m {__name__}")
+
+
+def install_on_debian(host):
+    """The same for the package of any release, which lacks the tests."""
+    path = "/usr/local/lib/fake_watchdog.py"
+    host.install(path, Path(__file__).read_text().replace("polity_cli.services.units", "polity_cli.units"))
+    _replace_owner(host, f"/usr/bin/python3 {path}")
+
+
+def _replace_owner(host, command):
+    text = f"[Service]\nPrivateDevices=yes\nExecStart=\nExecStart={command}\n"
     host.install("/etc/systemd/system/polity-watchdog.service.d/fake.conf", text)
     host.do("touch /etc/has-watchdog")
 

@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 
 from polity_cli import __version__
+from tests.real.hosts import fake_watchdog
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import wait_for
@@ -42,13 +43,19 @@ def set_up_release(site, commit, source):
     type_in(site, steps("README.md", "Set up a cluster"))
 
 
+def wait_until_fed(host):
+    before = host.read(fake_watchdog.FED)
+    wait_for(lambda: host.read(fake_watchdog.FED) not in ("", None, before), 30, "the watchdog to be fed")
+
+
 def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, tmp_path):
     db1, db2, db3 = debian.hosts
     set_up_release(debian, LATEST, tmp_path / "old")
     (debian.shared / "server.py").write_text(SERVER)
     install(debian, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
     for host in (db1, db2):
-        host.do(f"polity service add web --ip {ADDRESS}/24 --timeout 60")
+        fake_watchdog.install_on_debian(host)
+        host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
     for host in debian.hosts:
         host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
         host.do("polity job add batch --at '0 0 29 2 *' -- work")
@@ -59,6 +66,7 @@ def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, t
 
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
     server = pid(db1, "web")
+    watchdog_unit = db1.do("systemctl cat polity-watchdog")
     with debian.client.inside():
         connection = socket.create_connection((ADDRESS, 7000), 30)
     with connection, ExitStack() as stack:
@@ -75,16 +83,19 @@ def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, t
             connection.sendall(b"?")
             assert connection.recv(1) == b"?"
             assert [db1.run(it).returncode for it in (JOB, LOCK)] == [3, 3]
+            wait_until_fed(db1)
         # This run waits for longer than a lease, so the old holder must renew with the new agents.
         assert db1.run("polity run migration --wait-for 21 -- work").returncode == 3
         # A supervisor of another version than its agent is a warning.
         wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a status without warnings")
         assert pid(db1, "web") == server
         assert "db1 holds web (term 1)" in db3.do("polity who web")
+        assert db1.do("systemctl cat polity-watchdog") == watchdog_unit
 
         wait_until_standing_by(db2, "web")
         db3.do("polity transfer web --to db2")
         assert running(debian, "web", not_on=db1) is db2
+        wait_until_fed(db2)
         assert [it.poll() for it in (job, lock)] == [None, None]
         (debian.shared / "done").touch()
         assert [it.wait(60) for it in (job, lock)] == [0, 0]
