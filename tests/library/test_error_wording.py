@@ -31,6 +31,8 @@ ONLY_COMMANDS = {
     "core/operations/user_reasons.py": "the reasons in a role's log are protocol",
     "core/consensus/history.py:": "the reasons in a role's log are protocol",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",
+    "core/client/setup_hints.py:missing_voters_hint": "an option of `polity agent`",
+    "services/maintenance/wording.py:": "the holder that a drain waits for may be a command",
     "core/config/failover.py": "the configuration file has commands",
     "core/config/notify.py": "the configuration file has commands",
     "core/config/settings.py:namespace_option": "part of an operator's command",
