@@ -97,8 +97,8 @@ def test_a_job_of_the_last_release_keeps_its_units(tmp_path: Path, monkeypatch: 
     job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), is_private=True)
     script = f"""
 import json
-from polity_cli.services.jobs.unit_files import Definition, JobUnits
-from polity_cli.services.jobs.schedule import Schedule
+from polity_cli.jobs.unit_files import Definition, JobUnits
+from polity_cli.jobs.schedule import Schedule
 print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/polity"])))
 """
     source = releases.exported(releases.BEFORE_PINS, tmp_path)
