@@ -69,9 +69,10 @@ class Runbook:
         self.terminal.see(text)
         if text == "Stopped":
             # The shell reports only its own child. A reader that has yet to stop would take the next key.
-            wait_for(
-                lambda: {"R", "D"}.isdisjoint(map(state_of, family(self.pid))), TIMEOUT_S, "the job to stop"
-            )
+            self.wait_until_asleep()
+
+    def wait_until_asleep(self):
+        wait_for(lambda: {"R", "D"}.isdisjoint(map(state_of, family(self.pid))), TIMEOUT_S, "the job to rest")
 
     def finish_step(self):
         self._finish.write(b"\n")
@@ -960,6 +961,7 @@ def test_ctrl_c_ends_the_script_while_background_processes_linger(start):
     runbook = start(line, "sleep 600 & echo $$ >step.pid")
     step = runbook.wait_for_step()
     wait_for(lambda: not is_running(step), TIMEOUT_S, "the command to exit")
+    runbook.wait_until_asleep()  # until polity has seen the exit, it assumes that the command handled a key
     assert runbook.after(CTRL_C) == ENDS
 
 
