@@ -150,7 +150,8 @@ def check_old_names(python, folder, scratch):
     """Check that the installation below `folder` imports every module of 0.10.0, and none of them twice."""
     release = exported(BEFORE_TIERS, scratch)
     paths = [path.relative_to(release).with_suffix("") for path in release.rglob("*.py")]
-    names = {".".join(path.parts).removesuffix(".__init__") for path in paths} - {"polity_cli.__main__"}
+    names = {".".join(path.parts).removesuffix(".__init__") for path in paths}
+    names -= {"polity_cli.__main__", "polity_cli.testing.fixtures"}  # these would run polity, and need pytest
     assert len(names) > 800
     subprocess.run([python, "-c", _IMPORT_ALL, *sorted(names)], cwd=folder, check=True)
 
