@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.consensus import messages
+from polity_cli.core.transport.direct import PING
 from polity_cli.core.transport.sightings import WON
 from polity_cli.core.wire import codec
 from tests.proofs.simulation.runs.process import current
@@ -33,7 +34,7 @@ class StepCounter:
         ask_agents = Client.dialer.ask_agents
 
         def counting_ask_voters(link, data, *arguments, **options):
-            if self.is_counting and data != WON:
+            if self.is_counting and data not in (WON, PING):
                 self._note_message(codec.decode_message(data))
             return ask_voters(link, data, *arguments, **options)
 
