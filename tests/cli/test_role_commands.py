@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from polity_cli.devcluster import DevCluster
+from polity_cli.old_names import new_name
 from tests.cli.on_nodes import ask, run
 from tests.support.commands import polity
 from tests.support.sessions import session_on
@@ -35,22 +36,24 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         [sys.executable, "-c", program], env=nodes["n1"].env, capture_output=True, text=True
     )
     assert done.returncode == 0, done
-    loaded = {name.removeprefix("polity_cli.") for name in done.stdout.splitlines()[-1].split()}
     unwanted = (
-        "consensus.bootstrap",
-        "consensus.reconfiguration",
-        "membership.",
-        "run.",
+        "polity_cli.core.consensus.bootstrap",
+        "polity_cli.core.consensus.reconfiguration",
+        "polity_cli.core.membership.",
+        "polity_cli.core.election.take_over",
+        "polity_cli.core.wire.report",
+        "polity_cli.roles.run.",
+        "polity_cli.roles.failover.",
+        "polity_cli.monitoring.http.",
         "http.",
-        "failover.",
-        "election.take_over",
-        "wire.report",
         "statistics",
         "urllib",
         "asyncio",
         "ssl",
     )
-    assert {name for name in loaded if name.startswith(unwanted)} == set()
+    for name in unwanted:
+        assert not new_name(name), "an old name is never loaded, so this test would check nothing"
+    assert {name for name in done.stdout.splitlines()[-1].split() if name.startswith(unwanted)} == set()
 
 
 def test_a_recall_is_refused_if_holder_or_term_do_not_match(nodes: DevCluster) -> None:

@@ -116,7 +116,7 @@ def test_a_running_agent_is_left_alone_without_loading_the_daemon(node):
     command = [sys.executable, "-X", "importtime", *POLITY[1:], *DETACH, "--zone", "other"]
     imports = subprocess.run(command, env=node.env, capture_output=True, text=True, check=True).stderr
     assert "polity_cli.core.transport.presence" in imports
-    assert not re.findall(r"polity_cli\.(?:client\.session|voter|agent\.daemon)|sqlite3", imports)
+    assert not re.findall(r"polity_cli\.(?:core\.client\.session|core\.voter|agent\.daemon)|sqlite3", imports)
     assert agents(node) == {pid}
 
     host, port = node.rpc_addr.split(":")
