@@ -113,7 +113,8 @@ def _package_of(path: str) -> str:
     _, first, *rest = Path(path).parts
     if first in TIERS:
         return f"{first}/{rest[0]}"
-    return {"api.py": "library", "hook.py": "agent"}.get(first, first if rest else f"test_{first}")
+    elsewhere = {"api.py": "library", "hook.py": "agent", "old_names.py": "compatibility/test_old_names.py"}
+    return elsewhere.get(first, first if rest else f"test_{first}")
 
 
 def main() -> int:
