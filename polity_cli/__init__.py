@@ -150,6 +150,8 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
 else:  # Hide `__getattr__` from type checkers, which would otherwise accept any name.
 
     def __getattr__(name: str) -> object:
+        if f"{__name__}.{name}" in old_names.MOVED:  # importing its new name does not set this attribute
+            return import_module(f"{__name__}.{name}")
         if name not in __all__ and name not in _MODULES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return getattr(import_module(_MODULES.get(name, "polity_cli.errors")), name)

@@ -30,6 +30,11 @@ def test_each_form_of_import_works():
     assert (hold.Hold, Standby) == (polity_cli.Hold, polity_cli.Standby)
 
 
+def test_a_package_that_polity_has_imported_is_still_an_attribute():
+    program = "import polity_cli; assert polity_cli.Tenure is polity_cli.consensus.tenure.Tenure"
+    subprocess.run([sys.executable, "-c", program], check=True)
+
+
 @pytest.mark.parametrize("name", ["polity_cli.runner", "polity_cli.serf.client", "run", "polity_cli"])
 def test_other_names_are_left_alone(name):
     assert new_name(name) is None
