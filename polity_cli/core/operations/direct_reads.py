@@ -24,6 +24,11 @@ def limit_patience(session: Session, deadline_s: float) -> None:
     session.voters.caller_deadline_s = deadline_s
 
 
+def is_agent_hung(session: Session) -> bool:
+    """Return whether the local agent stays silent for AGENT_HUNG_S, which this may take."""
+    return session.connections.network.is_agent_hung(session.node, session.stop)
+
+
 def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
     """Return a role's tenure, or None if no quorum answers in time over direct connections."""
     if not is_direct(session):

@@ -20,7 +20,7 @@ from math import inf
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.places import Place, RoleQueue
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure
-from polity_cli.core.operations.direct_reads import is_patient
+from polity_cli.core.operations.direct_reads import is_agent_hung, is_patient
 from polity_cli.core.operations.own_voter import ignoring_ledger
 from polity_cli.core.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.core.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
@@ -222,9 +222,7 @@ class Seats:
         """
         was_hung = self._is_agent_hung
         is_in_use = session.has_agent and (self.is_local or was_hung)
-        self._is_agent_hung = is_in_use and session.connections.network.is_agent_hung(
-            self._node, session.stop
-        )
+        self._is_agent_hung = is_in_use and is_agent_hung(session)
         if self._is_agent_hung == was_hung:
             return False
         logger.debug("%s: `polity agent` %s", self.spec.role, "no longer hangs" if was_hung else "hangs")
