@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from polity_cli.agent.dialer import AgentDialer
-from polity_cli.core.client import large_groups, records
+from polity_cli.core.client import large_groups, presumed_spares, records
 from polity_cli.core.client.connect import Dialer
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs.checks import Finding
@@ -45,4 +45,4 @@ def a_command_asks_only_a_sample_of_spares(patch):
 
 @bug(LostQuorum("LQ3", size=10))
 def a_small_group_asks_only_a_sample_of_spares(patch):
-    patch.setattr(large_groups, "is_large_cluster", lambda members: True)
+    patch.setattr(presumed_spares, "is_large_cluster", lambda members: True)
