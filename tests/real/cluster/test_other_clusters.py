@@ -61,7 +61,9 @@ def test_a_stale_node_fails_alone_until_it_is_dissolved(cluster, tmp_path):
     cluster_id_of(made.nodes)
     with running(stale, "lock", "--", "sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 600"):
         pid_in(tmp_path / "pid")
-        assert (affiliation_of(stale).has_work, affiliation_of(n1).has_work) == (True, False)
+        assert affiliation_of(stale).has_work
+        idle = affiliation_of(n1)
+        assert not idle.has_work, (idle, ask(n1, "status").data["work"])
         wait_for(lambda: affiliation_of(stale).has_quorum, TIMEOUT_S, "a quorum")
         for node in (n1, n2, stale):
             node.kill()
