@@ -391,10 +391,10 @@ class Hold:
         """Abandon the wait if it has no result yet, and return the error. Another thread cleans up."""
         if self._decided.is_set():
             return None
-        slow_agent = next(filter(None, (hold._run.slow_agent for hold in self._wait_list.front)), None)
+        hints = [hint for hold in self._wait_list.front if (hint := hold._run.slow_agent)]
         why = self._why_waiting() or NoQuorum(
             f"the voters have not granted {self.role} within {self._spec.wait_for_s:g} s",
-            hint=slow_agent or "wait longer, or see `polity doctor`",
+            hint=hints[0] if hints else "wait longer, or see `polity doctor`",
         )
         self._begin_release(None)
         if uwsgi.pauses_threads() or uwsgi.will_fork():  # a paused thread would keep its place, or the role
