@@ -5,7 +5,6 @@ It receives the term together with the order to start.
 """
 
 import os
-import secrets
 import signal
 import sys
 from contextlib import ExitStack, suppress
@@ -17,6 +16,7 @@ from polity_cli.roles.run.reasons import KILLED
 from polity_cli.roles.run.releasing.survivors import INVOCATION_VARIABLE, new_invocation
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec
+from polity_cli.system.clock import random_bytes
 from polity_cli.system.process_exit import foreground_group
 
 
@@ -36,7 +36,7 @@ class WatchdogLink:
         """Fork a watchdog for this run, unless one is already waiting. Raises OSError."""
         lock.is_on_terminal = foreground_group() is not None
         if lock.is_on_terminal and lock.invocation is None:
-            lock.invocation = new_invocation(secrets.token_hex(8))
+            lock.invocation = new_invocation(random_bytes(8).hex())
         assignment = assignment_of(spec, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
