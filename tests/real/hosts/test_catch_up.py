@@ -71,12 +71,14 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
 
     # The power returns only briefly, and not for a quorum.
     site.plug_in(db1)
-    wait_for(lambda: stamp_of(db1, "nightly") == stamp_of(db1, "stale") == due - 1, 120, "the runs to wait")
+    # A run that the power cut stops before it has reset its timer's stamp is not caught up.
+    jobs = "nightly", "paused", "stale"
+    wait_for(lambda: all(stamp_of(db1, role) == due - 1 for role in jobs), 120, "the runs to wait")
     site.pull_plug(db1)
 
     site.plug_in(db1)
     site.plug_in(db3)
-    wait_until_done(db1, "nightly", "paused", "stale")
+    wait_until_done(db1, *jobs)
     assert runs.read_text() == "nightly db1\n"
     assert stamp_of(db1, "nightly") == due
     assert "use `polity job run stale`" in db1.log()
