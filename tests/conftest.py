@@ -6,7 +6,8 @@ import fcntl
 import gc
 import os
 import signal
-from collections.abc import Generator
+import threading
+from collections.abc import Generator, Iterator
 from functools import cache
 from pathlib import Path
 from random import Random
@@ -98,6 +99,19 @@ def _signals_as_in_a_terminal() -> None:
 def _without_earlier_garbage() -> None:
     """Closes the files that earlier modules have left to the garbage collector, which rarely runs here."""
     gc.collect(generation=1)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _leaves_no_reporter() -> Iterator[None]:
+    """Fails a module that leaves a service's reporter running. Later clusters have the same addresses."""
+    earlier = set(threading.enumerate())
+    yield
+    for thread in set(threading.enumerate()) - earlier:
+        if thread.name == "polity reporter":
+            thread.join(30)
+            assert not thread.is_alive(), (
+                "a test of this file has left a service that still reports to its agent"
+            )
 
 
 @pytest.fixture(autouse=True)

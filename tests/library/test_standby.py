@@ -19,6 +19,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, LedgerError
 from polity_cli.library import standby as standby_module
 from polity_cli.roles.run.lifecycle import Run
+from polity_cli.roles.run.reporter import Reporter
 from polity_cli.testing import FakeCluster
 from tests.real.cluster.commands import bootstrapped
 
@@ -258,6 +259,20 @@ def test_work_that_keeps_exiting_is_restarted_with_backoff(polities, role, kind,
     assert problems(polities[2], role) == ["crashing"]
 
 
+@pytest.fixture
+def closes_reporters(monkeypatch):
+    """A service that could not be stopped is reported until its process exits, which here is too late."""
+    with ExitStack() as stack:
+
+        def connect(reporter, *args, connect=Reporter.connect):
+            stack.callback(reporter.close)
+            connect(reporter, *args)
+
+        monkeypatch.setattr(Reporter, "connect", connect)
+        yield
+
+
+@pytest.mark.usefixtures("closes_reporters")
 @pytest.mark.parametrize("form", ["start", "async start"])
 def test_a_stop_that_raises_ends_the_standby_and_keeps_the_role(polities, role, service, form, caplog):
     stuck = service(polities[0], form, on_stop=fail, lease_s=2).started()
