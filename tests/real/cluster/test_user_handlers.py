@@ -168,6 +168,9 @@ class History:
             with node.serf() as serf:
                 serf.query(name, filter_nodes=[node.name])
         self.expect(f"query {name}")
+        # Failing here keeps the query within the end of the logs, which the report shows.
+        queried = [node.name for node in self.nodes.running if received(node)["query polity"]]
+        assert not queried, f"polity sent a Serf query before the step {name!r} ended"
 
     def expect(self, line, times=1):
         def has_arrived():
