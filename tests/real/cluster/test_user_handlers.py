@@ -13,10 +13,14 @@ import pytest
 
 from polity_cli.core.client.local import voter_nodes
 from polity_cli.core.config.settings import load
+from polity_cli.core.transport import questions
+from polity_cli.core.transport.direct import PING
 from polity_cli.core.voter.ledger import ledger_path
 from polity_cli.devcluster import wait_for
 from polity_cli.roles.failover.service import request_events
+from polity_cli.system.clock import Deadline
 from tests.support import releases
+from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +73,19 @@ def wait_for_endpoints(nodes, old=()):
         return len(tags) == len(nodes) and all(tag and tag not in old for _, tag in tags)
 
     wait_for(have_spread, 90, "all nodes to see the agents' endpoints")
+
+
+def wait_for_connections(nodes):
+    """Wait until the agents reach each other. They learn of the endpoints later than Serf does."""
+    names = [node.name for node in nodes]
+
+    def reaches_all(node):
+        with session_on(node) as session:
+            # With peers, the question would bypass an agent that has no connection yet.
+            answers = questions.send(session.connections.agent, dict, names, PING, Deadline(10))
+            return len(dict(answers)) == len(names)
+
+    wait_for(lambda: all(map(reaches_all, nodes)), 90, "the agents to connect")
 
 
 class History:
@@ -127,6 +144,7 @@ class History:
             for node in nodes:
                 self._agents[node] = self._stack.enter_context(node.popen("agent", "--vote"))
             wait_for_endpoints(self.nodes.running)
+            wait_for_connections(self.nodes.running)
 
     def stop_agent(self, node, number):
         if self._has_polity:
