@@ -36,6 +36,7 @@ RELEASES = (
     "aa49b4dc",
     "6235a321",
     "30309e31",
+    "2fec0b78",
 )
 LATEST = RELEASES[-1]
 """CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
