@@ -5,9 +5,7 @@ import fcntl
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
-import zipfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,8 +13,6 @@ from polity_cli.devcluster import wait_for
 from tests.support.needs import demand
 
 ROOT = Path(__file__).parents[2]
-OLD_MODULES = ROOT / "scripts" / "packaging" / "old_modules"
-"""The files that the wheel adds to the package."""
 _COMPILED = ROOT / "build" / "releases"
 """Each release is compiled only once, which takes seconds."""
 RELEASES = (
@@ -124,44 +120,10 @@ def exported(commit, folder):
     return source
 
 
-def unpack_wheel(folder):
-    """Build today's wheel and unpack it in `folder`, for PYTHONPATH. Returns the folder."""
-    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
-    subprocess.run(command, cwd=ROOT, capture_output=True, check=True)
-    (wheel,) = folder.glob("*.whl")
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(folder)
-    return folder
-
-
-_IMPORT_ALL = """
-import importlib, os, sys
-for name in sys.argv[1:]:
-    importlib.import_module(name)
-modules = {id(module): module for name, module in sys.modules.items() if name.startswith("polity_cli")}
-files = [module.__file__ for module in modules.values()]
-assert len(set(files)) == len(files), "a file was loaded twice"
-assert all(file.startswith(os.getcwd()) for file in files), "this is not the installation under test"
-from polity_cli.old_names import new_name
-assert all(sys.modules[name] is sys.modules[new_name(name) or name] for name in sys.argv[1:])
-"""
-
-
-def check_old_names(python, folder, scratch):
-    """Check that the installation below `folder` imports every module of 0.10.0, and none of them twice."""
-    release = exported(BEFORE_TIERS, scratch)
-    paths = [path.relative_to(release).with_suffix("") for path in release.rglob("*.py")]
-    names = {".".join(path.parts).removesuffix(".__init__") for path in paths}
-    names -= {"polity_cli.__main__", "polity_cli.testing.fixtures"}  # these would run polity, and need pytest
-    assert len(names) > 800
-    subprocess.run([python, "-c", _IMPORT_ALL, *sorted(names)], cwd=folder, check=True)
-
-
 def replace_package(folder):
-    """Replace the package in `folder` with the modules of today's wheel, but with their compiled files."""
+    """Replace the package in `folder` with today's, as an upgrade does."""
     shutil.rmtree(folder / "polity_cli")
     shutil.copytree(ROOT / "polity_cli", folder / "polity_cli")
-    shutil.copytree(OLD_MODULES, folder / "polity_cli", dirs_exist_ok=True)
 
 
 def use(node, source):
