@@ -1,15 +1,11 @@
 """Leader election, jobs and highly available services for Serf clusters.
 
-The public API consists of the names in `__all__`; start with `Polity`. Each name is imported on first use,
+The public API consists of the names in `__all__`; start with `Polity`. The library is imported on first use,
 because `polity-hook` imports this package for every query and does not need the library.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING
-
-from polity_cli import old_names
-
-old_names.install()
 
 __all__ = [
     "BadConfiguration",
@@ -150,10 +146,10 @@ if TYPE_CHECKING:  # type checkers and editors cannot follow `__getattr__`
 else:  # Hide `__getattr__` from type checkers, which would otherwise accept any name.
 
     def __getattr__(name: str) -> object:
-        if f"{__name__}.{name}" in old_names.MOVED:  # importing its new name does not set this attribute
-            return import_module(f"{__name__}.{name}")
         if name not in __all__ and name not in _MODULES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        if name in __all__:
+            import_module("polity_cli.api")  # all of it, so that an upgrade cannot come between two names
         return getattr(import_module(_MODULES.get(name, "polity_cli.errors")), name)
 
 

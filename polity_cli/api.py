@@ -42,13 +42,13 @@ from polity_cli.errors import (
     SerfUnreachable,
 )
 from polity_cli.library.backend import Backend, GivenSettings
-from polity_cli.library.election import Election as Election
-from polity_cli.library.election import elect_node
+from polity_cli.library.election import Election, elect_node
 from polity_cli.library.hold import Hold, notify_holds_of_close
 from polity_cli.library.standby import Held, Standby, close_all
 from polity_cli.monitoring.status.work import Work
 from polity_cli.monitoring.view.queues import read_queue_view
 from polity_cli.monitoring.view.standbys import waiting
+from polity_cli.preload import preload
 from polity_cli.roles.run.spec import BlockSpec, Bounds, RunSpec, Slot
 from polity_cli.roles.watch.iterator import CLOSE_TIMEOUT_S, Feed, Watch
 from polity_cli.serf.client import SerfClient
@@ -65,6 +65,8 @@ from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
+
+preload()
 
 
 @rewords_errors
@@ -117,7 +119,7 @@ class Polity:
             raise BadInput(
                 "events need the SerfClient that streams them",
                 hint="call Polity() without events, or call Polity(serf, events) with the client that "
-                "opened the stream: serf = polity_cli.serf.SerfClient.connect()",
+                "opened the stream: serf = polity_cli.SerfClient.connect()",
             )
         if events is not None:
             uwsgi.check_background_work("a voter", logger.warning)
@@ -165,24 +167,19 @@ class Polity:
         """
         if vote:
             uwsgi.check_background_work("the voter of Polity.connect(vote=True)", logger.warning)
-        given_settings = GivenSettings(
-            rpc_addr, _path_string(rpc_auth_file), namespace, _path_string(state_dir)
+        polity = cls(
+            rpc_addr=rpc_addr,
+            rpc_auth_file=rpc_auth_file,
+            namespace=namespace,
+            state_dir=state_dir,
+            quorum_func=quorum_func,
         )
-        backend = cls._open_backend(given_settings, None)
         try:
-            # Subclasses may have the parameters of earlier versions, which need a connection.
-            given = backend.client.settings
-            polity = cls(
-                backend.client.serf(),
-                namespace=given.namespace,
-                state_dir=given.state_dir,
-                quorum_func=quorum_func,
-            )
-            polity._backend = backend
+            polity._client.serf()
             if vote:
                 polity._start_voting()
         except BaseException:
-            backend.client.close()
+            polity._client.close()
             raise
         return polity
 

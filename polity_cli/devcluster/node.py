@@ -32,8 +32,7 @@ class PortTaken(Unfit):
 class DevNode:
     """A node of a `DevCluster`, which creates it.
 
-    `children` starts the node's processes; `guard` is the former name of that argument. `peers` returns the
-    gossip addresses to join.
+    `children` starts the node's processes, and `peers` returns the gossip addresses to join.
     """
 
     def __init__(
@@ -44,13 +43,9 @@ class DevNode:
         rpc_addr: str,
         folder: Path,
         settings: Settings,
-        children: Children | None = None,
-        guard: Children | None = None,
+        children: Children,
         peers: "Callable[[DevNode], Sequence[str]]",
     ) -> None:
-        children = children or guard
-        if children is None:
-            raise TypeError("DevNode() needs the keyword argument 'children' or 'guard'")
         self.name = name
         self.bind_addr = bind_addr
         self.rpc_addr = rpc_addr

@@ -4,10 +4,10 @@ import json
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
-from polity_cli.core.client.explain import shell_word
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import ReconcileSettings, Settings, namespace_option
 from polity_cli.core.consensus.names import composed, invisible_in
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.policy import REPLACE_AFTER_S
 from polity_cli.core.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.doctor.finding import OK, WARN, Finding

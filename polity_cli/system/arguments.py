@@ -53,8 +53,6 @@ def _checked(method: Callable[..., T]) -> Callable[..., T]:
         for parameter, value in zip(positional + rest * len(args), args, strict=False):
             _check(method, parameter, value)
         for name in keywords.keys() & parameters.keys():
-            if keywords[name] is None and parameters[name].default == "":
-                keywords[name] = ""  # callers often pass None to mean no text
             _check(method, parameters[name], keywords[name])
         return method(*args, **keywords)
 

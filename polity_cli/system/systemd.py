@@ -294,13 +294,15 @@ def run(
     timeout_s: float | None = _TIMEOUT_S,
     folder: str | None = None,
     environment: Mapping[str, str] | None = None,
+    stdin: str = "",
 ) -> str:
     """Run a program and return its output. Raises Unfit."""
     try:
         with waiting_for(f"`{shlex.join(args)}`"):
             done = subprocess.run(
                 args,
-                stdin=subprocess.DEVNULL,
+                input=stdin or None,
+                stdin=None if stdin else subprocess.DEVNULL,
                 capture_output=True,
                 errors="replace",
                 timeout=timeout_s,

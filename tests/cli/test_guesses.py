@@ -11,7 +11,6 @@ import pytest
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.group import cli
 from polity_cli.cli.guesses import interpret
-from polity_cli.core.config.notify import DEFAULT_RUNBOOK, INSTALLED_RUNBOOKS
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.hints import option_or_variable
@@ -157,8 +156,6 @@ def test_messages_mention_only_options_and_pages_that_exist():
                 named = set(re.findall(r" (--[a-z-]+)", line.partition(" -- ")[0]))
                 checked += len(named)
                 wrong += [(line, option) for option in named - options[command]]
-        if text in INSTALLED_RUNBOOKS:
-            text = DEFAULT_RUNBOOK
         if re.fullmatch(r"[\w/-]+\.md", text):
             assert Path(manual.manual_page(text.removeprefix("docs/"))).is_file()
         elif re.search(r"\w\.md\b", text):

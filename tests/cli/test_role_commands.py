@@ -2,11 +2,11 @@
 
 import subprocess
 import sys
+from importlib.util import find_spec
 
 import pytest
 
 from polity_cli.devcluster import DevCluster
-from polity_cli.old_names import new_name
 from tests.cli.on_nodes import ask, run
 from tests.support.commands import polity
 from tests.support.sessions import session_on
@@ -52,7 +52,7 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         "ssl",
     )
     for name in unwanted:
-        assert not new_name(name), "an old name is never loaded, so this test would check nothing"
+        assert find_spec(name.rstrip(".")), "a module that does not exist would check nothing"
     assert {name for name in done.stdout.splitlines()[-1].split() if name.startswith(unwanted)} == set()
 
 

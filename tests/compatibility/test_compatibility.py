@@ -31,7 +31,7 @@ from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.membership.absences import VoterMemory
 from polity_cli.core.membership.group_rescue.notes import NoteStore
 from polity_cli.core.voter.address_book import AddressBook
-from polity_cli.core.voter.ledger import SCHEMA_VERSION
+from polity_cli.core.voter.schema import SCHEMA_VERSION
 from polity_cli.core.wire import codec, voter_list_codec
 from polity_cli.roles.failover.service import lock_failover
 from polity_cli.roles.guard import state_file

@@ -23,7 +23,6 @@ import pytest
 import polity_cli
 from polity_cli import errors
 from polity_cli.serf.types import Member
-from tests.support.releases import OLD_MODULES
 
 LIBRARY = json.loads((Path(__file__).parent / "data" / "library.json").read_text(encoding="utf-8"))
 
@@ -42,8 +41,7 @@ def check_parameters(function, promised):
 
 
 @pytest.mark.parametrize("module", LIBRARY)
-def test_a_module_declares_its_public_names_and_each_works_as_promised(module, monkeypatch):
-    monkeypatch.setattr(polity_cli, "__path__", [*polity_cli.__path__, str(OLD_MODULES)])  # as in the wheel
+def test_a_module_declares_its_public_names_and_each_works_as_promised(module):
     names = {name for name in LIBRARY[module] if "." not in name}
     assert names <= set(dir(import_module(module)))
     # `import *` must not replace the version of the program that imports.
@@ -59,9 +57,9 @@ def test_a_module_declares_its_public_names_and_each_works_as_promised(module, m
             check_parameters(value, promised)
 
 
-def test_the_package_imports_only_the_old_names_until_a_name_is_used():
+def test_the_package_imports_nothing_until_a_name_is_used():
     program = "import sys, polity_cli; print([name for name in sys.modules if 'polity_cli.' in name])"
-    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "['polity_cli.old_names']\n"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
 
 
 @pytest.mark.parametrize("name", ["Politty", "Session"])

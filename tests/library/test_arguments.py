@@ -53,7 +53,7 @@ def test_the_error_states_the_expected_type(call, words):
     assert words in str(caught.value)
 
 
-def test_loosely_typed_arguments_of_earlier_programs_are_still_accepted(tmp_path: Path):
+def test_a_number_or_none_is_accepted_as_a_truth_value(tmp_path: Path):
     with Polity(state_dir=tmp_path) as polity:
-        polity.hold("job", wait=0, slot=None, reason=None, lease_s=10.0, take_over=1, kill=None)
+        polity.hold("job", wait=0, lease_s=10.0, take_over=1, kill=None)
         assert isinstance(polity.run_election("job", wait=1, timeout_s=5).exception(20), SerfUnreachable)

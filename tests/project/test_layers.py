@@ -8,14 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.old_names import new_name
 from tests.support.imports import PACKAGE, TIERS, imports, imports_of
 
 # From the top down. Packages of the same layer do not import each other.
 ABOVE_THE_TIERS = [
     ["__main__"],
     ["cli", "container", "testing"],
-    ["__init__", "agent", "hook", "devcluster"],
+    ["__init__", "agent", "hook", "devcluster", "units"],
     ["setup", "api"],
     ["doctor", "library"],
 ]
@@ -33,7 +32,7 @@ WITHIN_TIERS = {
         ["consensus"],
     ],
 }
-BELOW_THE_TIERS = [["serf"], ["system"], ["errors", "hints", "version", "old_names"]]
+BELOW_THE_TIERS = [["serf"], ["system"], ["errors", "hints", "version", "preload"]]
 LAYERS = [
     *ABOVE_THE_TIERS,
     *([f"{tier}.{name}" for name in layer] for tier in TIERS for layer in WITHIN_TIERS[tier]),
@@ -106,9 +105,7 @@ def violations(package, source, folder):
     for module in imports(ast.parse(source), ".".join(folder.relative_to(PACKAGE.parent).parts)):
         top, _, rest = module.partition(".")
         other = package_of(rest) if top == "polity_cli" else None
-        if new_name(module):
-            found.append(f"{module} is an old name")
-        elif other and other != package and LAYER_OF[other] >= LAYER_OF[package]:
+        if other and other != package and LAYER_OF[other] >= LAYER_OF[package]:
             found.append(f"{module} is not below {package}")
         elif package == "core.consensus" and other not in BELOW_CONSENSUS and module not in PURE:
             found.append(f"{module} is not pure")
@@ -255,7 +252,6 @@ def test_there_are_no_circular_imports():
         ("roles.run", "import polity_cli.roles.watch.poller"),
         ("roles.run", "import polity_cli.monitoring.view.view"),
         ("monitoring.http", "import polity_cli.services.units.definition"),
-        ("cli", "import polity_cli.consensus.tenure"),
         ("core.consensus", "try:\n    pass\nexcept E:\n    import random"),
         ("core.consensus", "from polity_cli.system.clock import now"),
         ("core.consensus", "if TYPE_CHECKING:\n    from polity_cli.core.wire.codec import Garbled"),

@@ -39,8 +39,8 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     stopped, unless it was taken with a timeout, such as --wait-for, or by a decorated Python function. In
     that case, the pause goes before the waiters.
 
-    The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
-    only if ROLE is run by an earlier version of polity.
+    The command exits with status 0 when nothing is running for ROLE and nothing can start. It pauses all
+    seats of ROLE, even without --max.
     """
     operation = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:

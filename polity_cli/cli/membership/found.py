@@ -116,7 +116,7 @@ def _check_match(
         )
     if rule is None or rule == voter_set.rule:
         return
-    # Up to 0.4.0, the same command stored a minimum of 3. A script that repeats it must still succeed.
+    # A stored rule may have a minimum of 3 that nobody asked for. Repeating its command must still succeed.
     if has_minimum or voter_set.rule != rule._replace(min_votes=SimpleMajority.min_votes):
         raise FoundingRefused(
             f"the cluster is already bootstrapped with a different quorum rule ({voter_set.rule})", hint=hint

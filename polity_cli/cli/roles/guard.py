@@ -9,6 +9,7 @@ from polity_cli.cli.common.quoted_command import suggesting_shell
 from polity_cli.cli.common.terminal import say, status_line
 from polity_cli.core.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardBusy, TermRefused
+from polity_cli.preload import preload
 from polity_cli.roles.guard import guard as guard_module
 from polity_cli.roles.guard import state_file
 from polity_cli.roles.guard.state_file import GuardState
@@ -125,6 +126,7 @@ def guard(
         status_line.stop()  # CMD may use the terminal, and `on_wait` reports a wait for the lock
         try:
             if command:
+                preload("cli.common.new_node")
                 with suggesting_shell(command):
                     return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
             answer = _check(state, term, role, wait_s)

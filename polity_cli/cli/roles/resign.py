@@ -10,8 +10,9 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, decide
-from polity_cli.core.client.explain import error_of, shell_word
+from polity_cli.core.client.explain import error_of
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.seat_choice import SeatChoice
 from polity_cli.core.operations.seats import Seat, check_seats

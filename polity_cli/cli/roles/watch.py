@@ -20,6 +20,7 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_TERM, Tenure, check_role
 from polity_cli.core.transport.served_serf import check_same_serf
 from polity_cli.errors import SerfUnreachable
+from polity_cli.preload import preload
 from polity_cli.roles.watch.outbox import RoleChange
 from polity_cli.roles.watch.sinks import LineSink, SinkClosed
 from polity_cli.roles.watch.watcher import run_watcher
@@ -105,6 +106,7 @@ def watch(
     if webhook is not None and webhook_secret_file is not None:
         check_url(webhook)
         read_secrets(webhook_secret_file)
+    preload()
     settings = location.settings()
     watch_settings = WatchSettings(
         roles=roles,
@@ -161,7 +163,7 @@ def _default_state_file(watch_settings: WatchSettings, settings: Settings, node:
             repr((roles, watch_settings.exec, watch_settings.webhook)).encode()
         ).hexdigest()[:16]
         paths.append(file_of(settings.state_dir, settings.namespace, node, f"{name}.watch"))
-    # Earlier versions named the file after the roles as typed, not normalized. Keep using such a file.
+    # A stored file may be named after the roles as typed. It has undelivered changes, so it stays in use.
     as_typed, normalized = paths
     return as_typed if os.path.exists(as_typed) else normalized
 

@@ -36,6 +36,7 @@ from polity_cli.cli.runs.option_groups import (
 from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
 from polity_cli.core.consensus.slot import check_slot
 from polity_cli.errors import BadInput
+from polity_cli.preload import preload
 from polity_cli.roles.run.process.privileges import renounce
 from polity_cli.roles.run.process.terminal import reserve_terminal_signals
 from polity_cli.roles.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
@@ -266,8 +267,6 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     help="Prevent CMD from gaining privileges, for example with sudo, so that polity can always stop it. "
     "Has no effect for root.",
 )
-# The default. Units that were written for earlier versions still pass it.
-@click.option("--new-privileges", is_flag=True, hidden=True, expose_value=False)
 @reason_option
 @with_options(
     wait="Wait as a standby until this node acquires ROLE. --timeout then applies to each election.",
@@ -314,6 +313,7 @@ def run(
     over a role that another node holds through `polity elect`, --keep or --keep-on-failure.
     """
     reserve_terminal_signals()
+    preload()
     with run_report.report_start_failure(result.report, role):
         terminal.log_to_terminal()
         bounds = Bounds(timing.check, timing.grace, timing.kill_grace)

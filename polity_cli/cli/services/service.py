@@ -12,6 +12,7 @@ _FUNCTIONS = {
     "add": ("add", "add"),
     "fence-peer": ("fence_peer", "fence_peer"),
     "list": ("listing", "list_services"),
+    "own-watchdog": ("own_watchdog", "own_watchdog"),
     "reload": ("reload", "reload_services"),
     "remove": ("remove", "remove"),
     "roll-back": ("roll_back", "roll_back"),

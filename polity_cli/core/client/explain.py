@@ -3,8 +3,7 @@
 from collections.abc import Collection
 
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_option
-from polity_cli.core.consensus.shell import shell_word as shell_word
+from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.tenure import PAUSED, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import Node

@@ -1,7 +1,7 @@
 """Maps a role name, in whatever form it was typed, to the stored role.
 
 There are two steps. `name_of` chooses among the Unicode forms of a name (`consensus/names.py`), and applies
-to every operation. `meant` is for names typed by users. Older versions also stored names with invisible
+to every operation. `meant` is for names typed by users. A stored name may also have invisible
 characters, for example when pasted from a web page. Typing only the visible characters finds such a role,
 unless a role with exactly the typed name is in use. Elections never use this second step (see
 `role_names.py`).
@@ -9,8 +9,8 @@ unless a role with exactly the typed name is in use. Elections never use this se
 
 from collections.abc import Callable, Iterable, Mapping
 
-from polity_cli.core.client.explain import shell_word
 from polity_cli.core.consensus.names import composed, forms_of, invisible_in, look_alikes
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
 

@@ -1,10 +1,9 @@
 """Resolves role names by querying the voters (see `resolver.py`), and validates the names of new roles.
 
 An election is never redirected to a role that looks the same, because two nodes that type the same name could
-then each win a role: older versions use the name as typed, and the look-alike may be forgotten between the
-two elections. Instead, an election that would create a second role fails with an error that shows the
-existing one. It is harmless if only some nodes refuse, because every election that does take place uses
-exactly the typed name.
+then each win a role: the look-alike may be forgotten between the two elections. Instead, an election that
+would create a second role fails with an error that shows the existing one. It is harmless if only some nodes
+refuse, because every election that does take place uses exactly the typed name.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,13 +11,14 @@ from contextlib import suppress
 
 from polity_cli.core.client import queries
 from polity_cli.core.client.broadcast import Broadcaster
-from polity_cli.core.client.explain import error_of, shell_word
+from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.client.records import VoterListRecords
 from polity_cli.core.client.resolver import Resolver, current_form
 from polity_cli.core.client.run_operation import run_operation
 from polity_cli.core.consensus.names import is_quoted, look_alikes, starts_of
 from polity_cli.core.consensus.operation import Order, Outcome, Purpose, Verdict
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_visible
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import ANSWER_S

@@ -48,8 +48,7 @@ class FailoverPolicy(NamedTuple):
 
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
     """Return the policy of each table, in the order of the file at `path`. Raises BadConfiguration."""
-    # Identical tables are merged: earlier versions needed a table for each Unicode form of a name.
-    policies = tuple(dict.fromkeys(_parse_policy(role, table, path) for role, table in tables.items()))
+    policies = tuple(_parse_policy(role, table, path) for role, table in tables.items())
     for role, count in Counter(policy.role for policy in policies).items():
         if count > 1:
             raise BadConfiguration(

@@ -204,8 +204,8 @@ def check_keys(path: str, name: str, table: Iterable[str], known: Collection[str
 def resolve_path(config: str, value: str) -> str:
     """Resolve a path setting relative to the file `config`, after stripping whitespace and expanding `~`.
 
-    Earlier versions resolved the literal value relative to the current directory. If a file or ledger exists
-    only at that old location, it stays in use.
+    If a file or ledger exists only at the literal path, relative to the current directory, it stays in use.
+    Otherwise the node would silently become a new voter.
     """
     path = os.path.join(os.path.dirname(os.path.abspath(config)), expand_home(value.strip()))
     return value if is_in_use(value) and not is_in_use(path) else path

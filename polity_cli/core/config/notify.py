@@ -11,8 +11,7 @@ from polity_cli.core.config.file import check_keys, locate, resolve_path, settin
 URL_HINT = "write it as https://hooks.example.org/PATH, in ASCII and without spaces"
 _FORMATS = ("slack", "text")
 DEFAULT_RUNBOOK = "docs/operations/troubleshooting.md"
-INSTALLED_RUNBOOKS = (DEFAULT_RUNBOOK, "docs/troubleshooting.md")
-"""The settings that mean the installed manual. The second is the default of earlier releases."""
+"""Stands for that page of the installed manual."""
 
 
 class NotifySettings(NamedTuple):

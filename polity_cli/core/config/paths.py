@@ -48,8 +48,8 @@ def escaped(text: str) -> str:
 def expanded(path: str) -> str:
     """Expand a leading `~` or `$HOME`, unless the literal path is in use.
 
-    No shell expands them in `--state-dir=~/polity`, or in the environment of a service. Earlier versions did
-    not expand them either, so a file or a ledger may exist in a directory that is literally named `~`.
+    No shell expands them in `--state-dir=~/polity`, or in the environment of a service. But a file or a
+    ledger may exist in a directory that is literally named `~`, and moving a ledger is unsafe.
     """
     return expand_home(path) if path.startswith(("~", *_HOMES)) and not is_in_use(path) else path
 

@@ -127,8 +127,8 @@ def receive(
             register = _promise(register, ballot)
         case Accept(ballot=ballot, tenure=tenure):
             if message.role == VOTER_LIST and not is_joint_epoch(identity.epoch):
-                # If an earlier version entered this epoch, the only copy of the horizon is in the tenure that
-                # this accept overwrites.
+                # In some stored ledgers, the only copy of the horizon is in the tenure that this accept
+                # overwrites.
                 register = horizon.entered(register)
             register = _accept(register, ballot, tenure)
         case Stand():

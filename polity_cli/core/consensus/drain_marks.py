@@ -1,7 +1,6 @@
 """Names the drain marks. A node is drained while it holds its mark, a role that is hidden from users.
 
-After an undrain, the mark stays as a vacant role. It is not forgotten, because a tombstone would make
-the coordinators of early versions raise a horizon (`horizon.py`).
+After an undrain, the mark stays as a vacant role.
 """
 
 import hashlib

@@ -13,9 +13,9 @@ Horizons have two sources, each of which establishes that invariant:
 
 - Every group rescue creates one, for the roles that no survivor knows (`rescue.py`). The only voter has that
   horizon from the start, and has decided all known roles above it. Each later rescue raises its term.
-- An early version's coordinator raises one to delete *tombstones*, the vacancies of forgotten roles, after
-  it has carried over all other roles. It may have died when only one voter had accepted the horizon, so no
-  later coordinator can rule one out. Today's coordinators carry tombstones over, and raise no horizon.
+- Stored ledgers may have one that was raised to delete *tombstones*, the vacancies of forgotten roles, after
+  all other roles had been carried over. Only one voter may have accepted that horizon, so no coordinator can
+  rule one out. Coordinators themselves carry tombstones over, and raise no horizon.
 
 Voters and readers maintain the invariant as follows:
 

@@ -1,12 +1,11 @@
 """Normalises names that can be typed in several Unicode forms.
 
 Linux keyboards produce `é` as one character (the composed form, NFC), and file names copied from a Mac have
-two characters. Earlier versions treated the two forms as two roles. So a role keeps the form under which
-nodes have held it, and new roles get the composed form.
+two characters. A ledger may have both forms as two roles, whose histories cannot be merged. So a role keeps
+the form under which nodes have held it, and new roles get the composed form.
 
 If nodes have held two forms of one name, elections use only one form. A holder of the other form keeps the
-role until it releases the role, and nobody is elected meanwhile. Nodes of earlier versions still hold a
-separate election for each form.
+role until it releases the role, and nobody is elected meanwhile.
 
 New names must have no invisible characters. An existing role that has such a character is found by its
 visible spelling, as long as no role is in use under exactly that spelling (`client/resolver.py`).

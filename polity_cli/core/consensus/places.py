@@ -1,7 +1,7 @@
 """Represents the queue of processes that are waiting for a role. A `Place` is one entry in it.
 
-A place is stored as a lease (`Renew`), so that voters of earlier versions store it too. Its name starts with
-a control character and cannot collide with a role. The term of the lease is the place's ticket number.
+A place is stored as a lease (`Renew`). Its name starts with a control character and cannot collide with a
+role. The term of the lease is the place's ticket number.
 Tickets are even; a waiter leaves by writing the next odd term with a duration of zero.
 
 The queue only determines when a process requests the role. An incorrect queue affects latency and fairness,
@@ -84,7 +84,7 @@ class UnfitNote(NamedTuple):
     def holder(self) -> str:
         """The node name that is stored in the lease.
 
-        It includes `why`, because it is the only text that voters of all versions store and return.
+        It includes `why`, because it is the only text that a stored lease has.
         """
         return f"{self.node}\n{self.why}".encode()[:MAX_NODE_BYTES].decode(errors="ignore")
 

@@ -100,17 +100,16 @@ class Tenure(NamedTuple):
     def exit_code(self) -> int | None:
         """The exit code of the last command, if this vacancy began because it exited by itself.
 
-        Unlike a reason in the log, the code survives when the voters are replaced. Jobs and services of
-        earlier versions do not record a code.
+        Unlike a reason in the log, the code survives when the voters are replaced. A stored vacancy
+        may have no code.
         """
         return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
 
     @property
     def is_of_a_run(self) -> bool:
-        """Like `is_leased`, but also recognises `polity run` of an earlier version, if it had a lease.
+        """Like `is_leased`, but also recognises a stored tenure of `polity run` that has no mark.
 
-        Those versions do not mark their tenures. But a process that has used a slot cannot have been started
-        with --keep.
+        A process that has used a slot cannot have been started with --keep.
         """
         return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
 

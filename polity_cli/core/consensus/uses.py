@@ -2,12 +2,9 @@
 
 Voters store one *register* (the consensus state) per role. A role's use is recorded in an extra register,
 whose *name* consists of the role's hash and a description, such as `polity:use:HASH service 1`. No node ever
-holds that register, so all versions omit it from their lists, and membership changes copy it like any role.
+holds that register, so lists of roles omit it, and membership changes copy it like any role.
 The register's slot serves as a counter, and the record is active while the counter is odd. No election
 depends on a record.
-
-Marking the register as a forgotten role would hide it too. But an early version of polity deletes the
-registers of forgotten roles when it changes the voters (see `horizon.py`).
 """
 
 import hashlib

@@ -4,7 +4,7 @@ A leave lasts only until the machine or its container restarts. Otherwise a grou
 `polity leave` would come back with no node that can win an election.
 
 The file has the stage, the boot ID and the start time of process 1, because containers share their host's
-boot ID. The start time is missing if /proc hides that process, and in the files of 0.7.0.
+boot ID. The start time is optional, because /proc may hide that process.
 """
 
 from contextlib import suppress

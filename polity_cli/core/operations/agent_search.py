@@ -25,7 +25,7 @@ def find_running_agent(settings: Settings) -> RunningAgent | None:
 def find_lock_holder(settings: Settings) -> RunningAgent | None:
     """Return the holder of the node's lock, or None if it is free or Serf cannot supply its name.
 
-    Only this finds an agent of 0.6.0, or one that uses another address of the same Serf agent.
+    Only this finds an agent that uses another address of the same Serf agent.
     """
     with suppress(SerfError), connect_to_serf(settings, _SERF_LIMIT_S) as serf:
         return lock_holder(serf, settings.namespace, node_name(serf))

@@ -10,13 +10,12 @@ from polity_cli.system.clock import Deadline
 
 def is_direct(session: Session) -> bool:
     """Return whether the session's requests currently reach a quorum without Serf."""
-    # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
-    return session.has_agent and getattr(session.connections.network, "is_direct", True)
+    return session.has_agent and session.connections.network.is_direct
 
 
 def is_patient(session: Session) -> bool:
-    """Return whether the session waits for a slow agent to keep load off Serf. One of 0.9.0 never does."""
-    return getattr(session.voters, "is_patient", False)
+    """Return whether the session waits for a slow agent to keep load off Serf."""
+    return session.voters.is_patient
 
 
 def limit_patience(session: Session, deadline_s: float) -> None:

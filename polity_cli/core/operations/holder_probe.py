@@ -14,10 +14,9 @@ def probe_holder(session: Session, role: str, holder: str, deadline: Deadline) -
     if session.leases.ended(role, holder, deadline=deadline.within(ANSWER_S)) is not None:
         return True
     network = session.connections.network
-    # A process of 0.9.0 may import this file after an upgrade, and its transport cannot tell.
-    if not getattr(network, "was_throttled", False):
+    if not network.was_throttled:
         return False
-    if not getattr(network, "has_queried", False):
+    if not network.has_queried:
         return None
     return _answers_late(session, holder, deadline.within(ANSWER_S))
 

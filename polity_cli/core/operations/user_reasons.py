@@ -1,7 +1,7 @@
 """Keeps the text of a user's `--reason` from being parsed as one of polity's own causes.
 
 Both are stored in the same field of a role's log. Text that resembles a cause is therefore put in quotes
-before it is stored, which also protects the nodes that run an older version.
+before it is stored.
 """
 
 import re
@@ -31,9 +31,9 @@ RESERVED_PREFIXES = (
     "the watchdog of its command was killed",
     "unhealthy: ",
 )
-"""The start of each text that any version recognises in a role's log (`roles/run/reasons.py`).
+"""The start of each text that has a meaning in a role's log (`roles/run/reasons.py`).
 
-Never remove one.
+Never remove one, because stored logs have them.
 """
 JOB_NOTE = re.compile(r" ?\[(?:cron ([^;\[]+); )?command ([0-9a-f]{4})\]$")
 """The note with which a job identifies itself (`roles/run/slots/slot_user.py`)."""

@@ -4,8 +4,7 @@ Two agents would overwrite each other's tags, and answer for one node from two l
 name of a socket (`agent_socket.py`).
 
 Any user can bind such a name. If Serf has an RPC token, another user's process therefore counts as an agent
-only once it proves that it knows the token in the node's tag (`access.py`). The same check finds agents of
-version 0.4.0 and older, which do not take the lock.
+only once it proves that it knows the token in the node's tag (`access.py`).
 """
 
 import errno
@@ -35,7 +34,7 @@ from polity_cli.system.stop import Stop
 _WAIT_S = 15.0
 """How long to wait for the lock.
 
-It is enough for an older agent to stop, which it cannot announce, and for a new agent to publish its token.
+It is enough for an agent that does not reply to stop, and for a new agent to publish its token.
 """
 _RETRY_S = 0.05
 """The delay between attempts to take the lock.

@@ -5,7 +5,7 @@ and `schema.py` opens and creates the file. The ledger contains:
 
 - A *register* for each role: this voter's consensus state, with the ballot that it promised and the *tenure*
   (a term and its holder) that it accepted. The register `VOTER_LIST` decides the voter list. For the
-  *horizon*, below which an early version deleted registers, see `consensus/horizon.py`.
+  *horizon*, below which registers are deleted, see `consensus/horizon.py`.
 - The encoded versions of the voter list (*records*), split into pages.
 - Leases, and *places*, which are the entries in the queue of processes that wait for a role.
 - *Notes*, which list the leases that `polity agent` renews in memory, without a write for each renewal.
@@ -49,7 +49,6 @@ from polity_cli.core.voter import registers as register_table
 from polity_cli.core.voter.bound import LeaseMemory
 from polity_cli.core.voter.database import LedgerDb
 from polity_cli.core.voter.schema import (
-    SCHEMA_VERSION,
     as_ledger_error,
     file_exists,
     ledger_path,
@@ -60,7 +59,7 @@ from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import random_bytes
 
-__all__ = ["BUSY_TIMEOUT_S", "SCHEMA_VERSION", "Ledger", "Transaction", "ledger_path"]
+__all__ = ["BUSY_TIMEOUT_S", "Ledger", "Transaction", "ledger_path"]
 
 BUSY_TIMEOUT_S = 5.0
 """Long enough for another process's commit on a slow disk."""

@@ -14,7 +14,6 @@ from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry, entry_of,
 from polity_cli.core.consensus.messages import Register, RoleBallots
 from polity_cli.core.consensus.tenure import FORGOTTEN, MAX_TERM, VOTER_LIST, Tenure
 from polity_cli.core.voter.database import LedgerDb
-from polity_cli.core.voter.schema import HORIZON_FUNCTION
 from polity_cli.system.clock import time
 
 _TYPES = (
@@ -60,10 +59,6 @@ DELETE FROM seen WHERE role IN (
 )
 """
 _FORGET = f"DELETE FROM register WHERE role != '' AND {_PROMISED} < (?, ?, ?)"
-# Versions of polity without horizons lack the function, so they can no longer vote with this ledger.
-_LOCK_OUT_OLD_VERSIONS = f"""
-CREATE TRIGGER IF NOT EXISTS horizon BEFORE INSERT ON register BEGIN SELECT {HORIZON_FUNCTION}(); END
-"""
 _INSERT = f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(_TYPES))})"
 
 _KEPT_TERMS = 400
@@ -216,7 +211,6 @@ def forget_below(db: LedgerDb, ballot: Ballot) -> None:
 
     Call this within a transaction. See `consensus/horizon.py`.
     """
-    db.execute(_LOCK_OUT_OLD_VERSIONS)
     db.execute(_FORGET_HISTORY, tuple(ballot))
     db.execute(_FORGET, tuple(ballot))
 

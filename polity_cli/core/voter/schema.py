@@ -25,8 +25,8 @@ from polity_cli.system.shortage import shortage
 
 SCHEMA_VERSION = 6
 
-HORIZON_FUNCTION = "polity_knows_the_horizon"
-"""An SQL function that does nothing. A trigger calls it to lock older versions out; see `registers.py`."""
+_HORIZON_FUNCTION = "polity_knows_the_horizon"
+"""An SQL function that does nothing. Some stored ledgers have a trigger that calls it for every insert."""
 
 # The first script creates schema 1 in an empty file, and each later script migrates to the next schema.
 _MIGRATIONS = (
@@ -190,7 +190,7 @@ def _size(path: str) -> int | None:
 
 
 def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float) -> None:
-    db.create_function(HORIZON_FUNCTION, 0, lambda: None)
+    db.create_function(_HORIZON_FUNCTION, 0, lambda: None)
     db.execute("PRAGMA synchronous=FULL")
     db.execute("PRAGMA temp_store=MEMORY")  # or large statements would write into $TMPDIR
     db.execute("PRAGMA wal_autocheckpoint=0")  # see LedgerDb._shorten_log

@@ -37,7 +37,7 @@ def acceptable(ledger: Ledger, transaction: Transaction, message: m.Accept) -> f
     if transaction.me.polity == m.NO_POLITY:
         return transaction.held
     raised = horizon.unpacked(message.tenure.after)
-    # Check even a horizon that the voter has already: an older version may have stored it unchecked.
+    # Check even a horizon that the voter has already: it may have been stored unchecked.
     if raised != ZERO and ledger.has_promised(raised):
         return frozenset()  # the proposer has to list the roles again
     entered = ledger.record(transaction.me.digest)

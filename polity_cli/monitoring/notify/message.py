@@ -12,7 +12,7 @@ from html import escape
 from time import gmtime, strftime
 from typing import NamedTuple
 
-from polity_cli.core.config.notify import INSTALLED_RUNBOOKS, NotifySettings
+from polity_cli.core.config.notify import DEFAULT_RUNBOOK, NotifySettings
 from polity_cli.monitoring.notify.journal import DeliveryStage, Incident, IncidentKind
 from polity_cli.monitoring.status.work import Level, describe_down_nodes
 from polity_cli.system.manual import manual_page
@@ -163,7 +163,7 @@ def _entry_lines(entry: _MessageEntry, settings: NotifySettings) -> list[str]:
     began = _format_time(incident.began_at)
     page = (
         manual_page("operations/troubleshooting.md")
-        if settings.runbook in INSTALLED_RUNBOOKS
+        if settings.runbook == DEFAULT_RUNBOOK
         else settings.runbook
     )
     runbook = f"Runbook: {page}#{incident.kind}"

@@ -14,7 +14,7 @@ from polity_cli.monitoring.notify.snapshot import Moment, StatusSnapshot
 from polity_cli.monitoring.status.work import ServiceState, few
 
 _BOOT_MARK_KIND = "boot"
-"""The `kind` of a mark. It is stored as an ended, delivered incident, so all versions keep it unsent."""
+"""The `kind` of a mark. It is stored as an ended, delivered incident, so it is never sent."""
 _PEER_WAIT_S = 60.0
 """How long a fresh voter with a quorum waits for the other voters to respond.
 

@@ -78,7 +78,7 @@ def evaluate(
     problems += long_drains(drains, now_s)
     problems += long_leaves(view, now_s)
     problems += long_pauses(pauses, now_s)
-    work = Work(
+    return Work(
         problems=sorted(problems, key=lambda problem: problem.level is not Level.ERROR),
         services=table.services,
         jobs=table.jobs,
@@ -86,10 +86,9 @@ def evaluate(
         vacant=table.vacant,
         drained=maintenance_rows(drains),
         paused=maintenance_rows(pauses),
+        down_nodes=down_nodes(view, voters),
+        leaving=leaving_rows(view),
     )
-    work.down_nodes = down_nodes(view, voters)
-    work.leaving = leaving_rows(view)
-    return work
 
 
 class _RoleTable:
@@ -117,10 +116,11 @@ class _RoleTable:
 
     def _add_service(self, facts: RoleFacts) -> list[Problem]:
         row, problems = evaluate_service(with_pins(facts), self._now_s)
-        self.services.append(row)
         problems += evaluate_supervisors(facts, self._now_s, self._reports)
         problems += evaluate_leases(facts, self._now_s)
-        return with_mirror(facts, row, problems)
+        row, problems = with_mirror(facts, row, problems)
+        self.services.append(row)
+        return problems
 
     def _add_job(self, facts: RoleFacts) -> list[Problem]:
         facts = facts._replace(may_be_elsewhere=bool(self._silent))

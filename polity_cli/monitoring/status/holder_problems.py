@@ -81,7 +81,11 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
     """Return the row of a service, or of another role that a node holds."""
     holders = [seat.tenure.holder for seat in facts.seats if seat.tenure.holder and seat.is_held]
     since = max((seat.log[0].at for seat in facts.seats if seat.log), default=None)
-    row = Service(
+    pin = None
+    for seat in facts.seats:
+        if seat.pin is not None:
+            pin = Maintenance(facts.role, seat.pin.reason, utc(seat.pin.since) if seat.pin.since else None)
+    return Service(
         role=facts.role,
         state=state,
         holders=holders,
@@ -90,14 +94,10 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
         standbys=facts.waiting,
         unfit=facts.unfit,
         drained_standbys=list(facts.drained),
+        members=_resources_of(facts, holders),
+        restarts=sum(report.work.restarts for report in facts.reported if report.work.is_running),
+        pin=pin,
     )
-    row.members = _resources_of(facts, holders)
-    row.restarts = sum(report.work.restarts for report in facts.reported if report.work.is_running)
-    for seat in facts.seats:
-        if seat.pin is not None:
-            pinned_since = utc(seat.pin.since) if seat.pin.since else None
-            row.pin = Maintenance(facts.role, seat.pin.reason, pinned_since)
-    return row
 
 
 def _resources_of(facts: RoleFacts, holders: Sequence[str]) -> Sequence[str]:

@@ -83,11 +83,17 @@ def _row(
     next_slot = None
     if not seat.tenure.is_paused:
         next_slot = min((schedule.times.next for schedule in schedules if schedule.times), default=None)
-    job = ScheduledJob(facts.role, state, newest.line or None, newest.zone or None, last_run, next_slot)
-    job.failures = len(_failures_in_a_row(facts))
-    job.last_success = _last_success(facts, now_s)
-    job.nodes = sorted({report.node for schedule in schedules for report in schedule.nodes})
-    return job
+    return ScheduledJob(
+        role=facts.role,
+        state=state,
+        line=newest.line or None,
+        zone=newest.zone or None,
+        last=last_run,
+        next=next_slot,
+        last_success=_last_success(facts, now_s),
+        failures=len(_failures_in_a_row(facts)),
+        nodes=sorted({report.node for schedule in schedules for report in schedule.nodes}),
+    )
 
 
 # Results of the runs

@@ -45,23 +45,23 @@ _REPLACED_BY_BLOCKED = (ProblemKind.DOWN, ProblemKind.IDLE, ProblemKind.CRASHING
 """These problems are replaced by `blocked` while no replica can start, because their hints do not help."""
 
 
-def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> list[Problem]:
-    """Add the mirror to the row of a service, and return all problems of that service."""
+def with_mirror(facts: RoleFacts, row: Service, problems: list[Problem]) -> tuple[Service, list[Problem]]:
+    """Return the row of a service with its mirror, and all problems of that service."""
     replicas = sorted((report for report in facts.reported if has_mirror(report.work)), key=_state_rank)
     if not replicas:
-        return problems
-    row.mirror = _row_of(replicas)
+        return row, problems
+    mirror = _row_of(replicas)
     is_down = row.state in (ServiceState.DOWN, ServiceState.IDLE, ServiceState.CRASHING)
     is_blocked_already = any(problem.kind == ProblemKind.BLOCKED for problem in problems)
     if is_down and not is_blocked_already and all(report.work.mirror_obstacle for report in replicas):
         problems = [problem for problem in problems if problem.kind not in _REPLACED_BY_BLOCKED]
         problems.append(_blocked_problem(facts.role, replicas))
-    if problem := _degraded_problem(facts.role, row.mirror, replicas):
+    if problem := _degraded_problem(facts.role, mirror, replicas):
         # Drop `unfit` warnings that the mirror causes, because their hint would only lead to this problem.
         stale = {report.node for report in replicas if report.work.why == report.work.mirror_obstacle != ""}
         problems = [other for other in problems if other.kind != ProblemKind.UNFIT or other.node not in stale]
         problems.append(problem)
-    return problems
+    return row._replace(mirror=mirror), problems
 
 
 def _state_rank(replica: Reported) -> int:

@@ -18,9 +18,7 @@ from polity_cli.monitoring.view.role_uses import HAND_OVER_S
 def evaluate_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:
     """Return the row of a service, and its problems."""
     case = ServiceCase(facts, now_s)
-    row = row_of(facts, case.state)
-    row.is_up = case.is_up
-    row.stopping_on = case.stopping_on
+    row = row_of(facts, case.state)._replace(is_up=case.is_up, stopping_on=case.stopping_on)
     problems = [problem for rule in _RULES for problem in rule(case)]
     return row, problems
 

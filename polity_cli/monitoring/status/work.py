@@ -7,7 +7,7 @@ The result types are part of the public API. docs/reference/json.md describes th
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
-from typing import NamedTuple, Self
+from typing import NamedTuple
 
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import Tenure
@@ -171,18 +171,7 @@ class Mirror(NamedTuple):
     since: str | None
 
 
-# Programs may unpack the tuples below, so newer facts are extra attributes, as in `os.stat_result`.
-
-
-class _ProblemFields(NamedTuple):
-    level: Level
-    kind: str
-    role: str | None
-    text: str
-    hint: str
-
-
-class Problem(_ProblemFields):
+class Problem(NamedTuple):
     """An error or a warning, as `polity status` shows it.
 
     Together, `kind`, `role` and `node` identify a problem.
@@ -195,33 +184,20 @@ class Problem(_ProblemFields):
         hint (str): What to do next. Commands in it are safe to run as written.
     """
 
+    level: Level
+    kind: str
+    role: str | None
+    text: str
+    hint: str
     node: str | None = None
     """The affected node, if the problem is specific to one."""
 
-    def __new__(
-        cls, level: Level, kind: str, role: str | None, text: str, hint: str, node: str | None = None
-    ) -> Self:
-        problem = super().__new__(cls, level, kind, role, text, hint)
-        problem.node = node
-        return problem
-
     def data(self) -> dict[str, object]:
         """Return a dictionary in the format of `polity status --json`."""
-        return self._asdict() | {"level": str(self.level), "kind": str(self.kind), "node": self.node}
+        return self._asdict() | {"level": str(self.level), "kind": str(self.kind)}
 
 
-class _ServiceFields(NamedTuple):
-    role: str
-    state: str
-    holders: Sequence[str]
-    seats: int
-    since: str | None
-    standbys: Sequence[str] | None
-    unfit: Mapping[str, str]
-    drained_standbys: Sequence[str]
-
-
-class Service(_ServiceFields):
+class Service(NamedTuple):
     """The state of a service, or of another role that a node holds.
 
     Attributes:
@@ -240,6 +216,14 @@ class Service(_ServiceFields):
         mirror (Mirror | None): The state of its DRBD mirror, if it has one.
     """
 
+    role: str
+    state: str
+    holders: Sequence[str]
+    seats: int
+    since: str | None
+    standbys: Sequence[str] | None
+    unfit: Mapping[str, str]
+    drained_standbys: Sequence[str]
     is_up: bool | None = None
     """Whether a holder reports that the service is up. None if a holder sends no report."""
     stopping_on: str | None = None
@@ -252,28 +236,18 @@ class Service(_ServiceFields):
     def data(self) -> dict[str, object]:
         """Return a dictionary in the format of `polity status --json`."""
         is_stopped = self.state == ServiceState.STOPPED
-        return self._asdict() | {
-            # Scripts rely on the values that `state` had in earlier releases.
+        fields = self._asdict()
+        del fields["pin"]  # `Work` lists the pins
+        return fields | {
+            # The manual documents the values of `state`, and "stopped" is not one of them.
             "state": str(ServiceState.STARTING if is_stopped else self.state),
             "is_stopped": is_stopped,
-            "stopping_on": self.stopping_on,
-            "is_up": self.is_up,
             "members": list(self.members),
-            "restarts": self.restarts,
             "mirror": self.mirror and self.mirror._asdict(),
         }
 
 
-class _ScheduledJobFields(NamedTuple):
-    role: str
-    state: str
-    line: str | None
-    zone: str | None
-    last: SlotRun | None
-    next: str | None
-
-
-class ScheduledJob(_ScheduledJobFields):
+class ScheduledJob(NamedTuple):
     """The state of a scheduled job.
 
     Attributes:
@@ -287,6 +261,12 @@ class ScheduledJob(_ScheduledJobFields):
         last_success (str | None): When the job last succeeded, in ISO 8601 format (UTC), if known.
     """
 
+    role: str
+    state: str
+    line: str | None
+    zone: str | None
+    last: SlotRun | None
+    next: str | None
     last_success: str | None = None
     failures: int = 0
     """How many attempts in a row have failed."""
@@ -298,8 +278,6 @@ class ScheduledJob(_ScheduledJobFields):
         return self._asdict() | {
             "state": str(self.state),
             "last": self.last and self.last.data(),
-            "last_success": self.last_success,
-            "failures": self.failures,
             "nodes": list(self.nodes),
         }
 
@@ -318,17 +296,7 @@ class Maintenance(NamedTuple):
     since: str | None
 
 
-class _WorkFields(NamedTuple):
-    problems: Sequence[Problem] = ()
-    services: Sequence[Service] = ()
-    jobs: Sequence[ScheduledJob] = ()
-    held: Sequence[Service] = ()
-    vacant: Sequence[str] = ()
-    drained: Sequence[Maintenance] = ()
-    paused: Sequence[Maintenance] = ()
-
-
-class Work(_WorkFields):
+class Work(NamedTuple):
     """The state of all services, jobs and other roles, as returned by `Polity.status`.
 
     Attributes:
@@ -351,6 +319,13 @@ class Work(_WorkFields):
         ```
     """
 
+    problems: Sequence[Problem] = ()
+    services: Sequence[Service] = ()
+    jobs: Sequence[ScheduledJob] = ()
+    held: Sequence[Service] = ()
+    vacant: Sequence[str] = ()
+    drained: Sequence[Maintenance] = ()
+    paused: Sequence[Maintenance] = ()
     down_nodes: Sequence[str] = ()
     leaving: Sequence[Maintenance] = ()
 

@@ -1,9 +1,8 @@
 """Formats and parses the reasons that a role's log records when a run ends.
 
-These texts are stored in ledgers and parsed by other versions of polity, so they must never change. Older
-versions understand `ended_with` and NOT_STARTED. They display any other reason verbatim, as the cause of an
-interruption. Add a new text to `core/operations/user_reasons.py` too, so that a user's comment cannot imitate
-it.
+These texts are stored in ledgers and parsed later, so they must never change. An unknown reason is displayed
+verbatim, as the cause of an interruption. Add a new text to `core/operations/user_reasons.py` too, so that a
+user's comment cannot imitate it.
 """
 
 import re
@@ -27,7 +26,7 @@ WHY_LEFT_HELD = (
 RUN_STARTS = "a run starts on the holder"
 """A run has found that its node holds the role, and has started a new term."""
 FORMER_RUN_STARTS = "polity run begins a term of its own"
-"""What earlier versions write for RUN_STARTS."""
+"""Another text for RUN_STARTS, which stored logs may have."""
 DRAINED = "the node was drained"
 STILL_HERE = "still here: "
 """The prefix of a standby's note that a resource of the service is running locally and cannot be stopped."""
@@ -67,8 +66,8 @@ def stopped(number: int, code: int) -> str:
 def stopped_at_shutdown(code: int) -> str:
     """Return the reason for a run that a system shutdown stopped.
 
-    The cause is appended to the signal name, so that older versions can still parse the exit code. They treat
-    SHUTDOWN as a success, and would not retry the interrupted job.
+    It has the form of any other stop by a signal, with the cause appended to the name. SHUTDOWN would count
+    as a success, and the interrupted job would not be retried.
     """
     return f"stopped by SIGTERM_at_shutdown (exit code {code})"
 

@@ -66,7 +66,7 @@ class RunInvocation(NamedTuple):
     start_tick: int = 0
     """A time just before the command started, in clock ticks since the boot."""
     pid_scope: str = ""
-    """Names the boot and the PID namespace to which both numbers apply. Empty in version 0.9.0."""
+    """Names the boot and the PID namespace to which both numbers apply. Empty if unknown."""
 
 
 class RunRecord(NamedTuple):
@@ -90,9 +90,9 @@ class RunRecord(NamedTuple):
     is_on_terminal: bool = False
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
-    """None without a terminal, and up to version 0.8.0."""
+    """None without a terminal."""
     must_finish: bool = False
-    """Whether the work is known to be a lock (`use.py`). Version 0.9.0 does not record this."""
+    """Whether the work is known to be a lock (`use.py`)."""
 
 
 class RunLock:

@@ -3,8 +3,8 @@
     {"version": 1, "polity": "98a5...", "sinks": {
         "webhook": {"delivered": {"backup": 7}, "knows_all": true, "pending": [a change, a change]}}}
 
-Earlier versions refuse a change with additional keys, so the holders' addresses and tags are in the sink's
-list "contacts", which has an entry for each pending change. Earlier versions ignore that list, and drop it.
+The holders' addresses and tags are in the sink's optional list "contacts", which has an entry for each
+pending change.
 
 A change is saved before the first attempt to deliver it, and removed after a successful delivery. So a crash
 never loses a change, but may cause a second delivery. Every update replaces the whole file. A lock file keeps

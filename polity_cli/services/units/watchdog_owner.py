@@ -1,4 +1,4 @@
-"""Runs the only process that opens the watchdog device: `python -m polity_cli.units.watchdog_owner`.
+"""Runs the only process that opens the watchdog device: `polity service own-watchdog`.
 
 Each running service with `--fence watchdog` has a *claim*: a file in /run with the time until which the
 device may be fed. The device is armed while any claim exists, and is fed while none has expired. Claims
@@ -25,6 +25,7 @@ from polity_cli.services.units.fences import watchdog_devices
 from polity_cli.services.units.fences.watchdog_devices import Candidate, Device, read
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import boottime_s
+from polity_cli.version import __version__
 
 FOLDER = "/run/polity-watchdog"
 SOCKET = f"{FOLDER}/socket"
@@ -146,12 +147,8 @@ def serve(open_device: Callable[[], Device] | None = None) -> NoReturn:
             owner.step([])
         if caller is not None:
             path = selector.opened.path if selector.opened else ""
-            answer = [is_armed, owner.timeout_s, owner.error, path]
+            answer = [is_armed, owner.timeout_s, owner.error, path, __version__]
             with caller, suppress(OSError):
                 caller.send(json.dumps(answer).encode(), socket.MSG_DONTWAIT)
         has_caller = select.select([listener], [], [], _FEED_INTERVAL_S if current else None)[0]
         caller = listener.accept()[0] if has_caller else None
-
-
-if __name__ == "__main__":
-    serve()

@@ -8,9 +8,10 @@ import subprocess
 
 import pytest
 
-from polity_cli.core.client.explain import error_of, shell_word
+from polity_cli.core.client.explain import error_of
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.quorum import SimpleMajority
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList, first_record
 from polity_cli.core.transport.port import Node

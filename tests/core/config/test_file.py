@@ -85,12 +85,9 @@ def test_a_pipe_is_read_like_a_file_but_only_once():
         next(load("namespace = 3"))
 
 
-def test_conflicting_tables_for_the_same_role_are_rejected(tmp_path):
+def test_two_tables_for_the_same_role_are_rejected(tmp_path):
     path = tmp_path / "polity.toml"
-    tables = '[roles."caf\u00e9"]\npriority = 1\n[roles."cafe\u0301"]\npriority = '
-    path.write_text(f"{tables}1")  # as people wrote it when these were two roles
-    assert [policy.role for policy in settings.load(config=str(path), environ={}).roles] == ["café"]
-    path.write_text(f"{tables}2")
+    path.write_text('[roles."caf\u00e9"]\npriority = 1\n[roles."cafe\u0301"]\npriority = 1')
     with pytest.raises(BadConfiguration, match=r"two \[roles\..+\] tables"):
         settings.load(config=str(path), environ={})
 

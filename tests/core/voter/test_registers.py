@@ -89,18 +89,19 @@ def test_a_lower_horizon_is_refused(ledger):
         assert isinstance(accept_in(ledger, 2, VOTER_LIST, 31, last._replace(after=after)), m.Refusal)
 
 
-def test_earlier_versions_cannot_vote_with_a_ledger_that_has_a_horizon(tmp_path):
+def test_a_ledger_with_a_stored_horizon_trigger_can_still_vote(tmp_path):
     path = str(tmp_path / "ledger")
+    Ledger.open(path, "n0").close()
+    stored = sqlite3.connect(path)
+    stored.execute(
+        "CREATE TRIGGER horizon BEFORE INSERT ON register BEGIN SELECT polity_knows_the_horizon(); END"
+    )
+    stored.close()
     ledger = Ledger.open(path, "n0")
     accept_in(ledger, 2, VOTER_LIST, 30, prepare_to_end(ledger))
     offer(ledger, JOINT.completed(), chosen=True)
     assert [len(ledger.history(role, 99, 9)) for role in ("gone", "stale")] == [0, 1]
     ledger.close()
-    earlier = sqlite3.connect(path)
-    (row,) = earlier.execute("SELECT * FROM register WHERE role = 'kept'").fetchall()
-    with pytest.raises(sqlite3.OperationalError, match="no such function"):
-        earlier.execute(f"INSERT OR REPLACE INTO register VALUES ({', '.join('?' * len(row))})", row)
-    earlier.close()
 
 
 def announce(ledger, number, tenure):

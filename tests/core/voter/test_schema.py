@@ -21,7 +21,8 @@ from hypothesis import strategies as st
 from polity_cli.core.consensus.messages import Register
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.voter import schema
-from polity_cli.core.voter.ledger import SCHEMA_VERSION, Ledger, ledger_path
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.core.voter.schema import SCHEMA_VERSION
 from polity_cli.errors import LedgerError
 from tests.support import strategies as some
 from tests.support.disks import SMALL, fill, make_room, mounted

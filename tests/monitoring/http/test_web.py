@@ -109,9 +109,8 @@ def test_the_page_shows_idle_roles_and_waiters(show):
 @pytest.mark.slow
 def test_services_and_jobs_have_tables_of_their_own_with_causes_in_full(show, tmp_path):
     web = Service("web", "running", ["n2", "n1"], 3, AT, [], {"n3": "no disk"}, ["n4"])
-    web.members = ["10.0.0.100/24", "srv.mount", "<b>shop.service"]
-    backup = ScheduledJob("backup", "failed", "0 3 * * *", "Europe/Berlin", None, AT)
-    backup.last_success, backup.failures = AT, 2
+    web = web._replace(members=["10.0.0.100/24", "srv.mount", "<b>shop.service"])
+    backup = ScheduledJob("backup", "failed", "0 3 * * *", "Europe/Berlin", None, AT, AT, failures=2)
     new = ScheduledJob("added", "unknown", "0 4 * * *", "UTC", None, AT)
     cause = "<i>backup has failed: " + "a long cause, " * 20 + "to its end"
     run = {"role": "backup", "slot": "1", "node": "n2", "term": 1, "begun": AT, "ended": AT, "reason": ""}

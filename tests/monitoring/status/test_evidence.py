@@ -149,8 +149,3 @@ def test_one_wrong_clock_changes_no_verdict(off_s):
 def test_with_two_disagreeing_clocks_neither_a_node_nor_a_job_is_blamed():
     work = judged([job(slot="2026-11-25T03:00Z")], node(), node(clock_at=NOW + DAY))
     assert [(it.kind, it.node) for it in work.problems] == [("clock", None)]
-
-
-def test_problem_service_and_job_tuples_keep_their_length_for_unpacking():
-    work = judged([service(held("db1"), waiting=[]), job()])
-    assert [len(it[0]) for it in (work.problems, work.services, work.jobs)] == [5, 8, 6]

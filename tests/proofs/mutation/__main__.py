@@ -113,7 +113,7 @@ def _package_of(path: str) -> str:
     _, first, *rest = Path(path).parts
     if first in TIERS:
         return f"{first}/{rest[0]}"
-    elsewhere = {"api.py": "library", "hook.py": "agent", "old_names.py": "compatibility/test_old_names.py"}
+    elsewhere = {"api.py": "library", "hook.py": "agent", "preload.py": "compatibility/test_preload.py"}
     return elsewhere.get(first, first if rest else f"test_{first}")
 
 

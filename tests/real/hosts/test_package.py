@@ -91,7 +91,7 @@ def test_the_files_have_checksums_and_the_package_sorts_above_the_snapshots(pack
 def test_a_development_package_sorts_before_its_release(package):
     release, is_development, _ = __version__.partition(".dev")
     version = run("dpkg-deb", "--field", package, "Version").strip()
-    run("dpkg", "--compare-versions", version, "lt" if is_development else "eq", f"{release}+1")
+    run("dpkg", "--compare-versions", version, "lt" if is_development else "eq", release)
 
 
 def test_the_package_has_the_files_for_resource_priority(package):

@@ -7,7 +7,6 @@ import pytest
 
 from polity_cli import __version__
 from tests.real.hosts.machine import ROOT
-from tests.support.releases import check_old_names
 
 
 @pytest.mark.release
@@ -20,7 +19,6 @@ def test_a_pip_installation_can_run_an_election(kind, package, cluster, tmp_path
     programs = tmp_path / "venv/bin"
     subprocess.run([sys.executable, "-m", "venv", programs.parent], check=True)
     subprocess.run([programs / "pip", "install", "--quiet", source], check=True)
-    check_old_names(programs / "python", programs.parent, tmp_path)
     n1, n2, n3 = cluster(3, voters="agent", agent_command=(str(programs / "polity"), "agent")).nodes
 
     def call(node, program, *words, code=0):

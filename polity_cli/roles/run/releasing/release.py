@@ -3,7 +3,7 @@
 import signal
 from contextlib import suppress
 
-from polity_cli.core.client.explain import shell_word
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.roles.run.frontend import Frontend

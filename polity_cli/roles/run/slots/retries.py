@@ -21,11 +21,11 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.explain import shell_word
 from polity_cli.core.client.follow import Follower
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.core.consensus.operation import Verdict
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.slot import check_slot, is_after
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.operations import own_voter

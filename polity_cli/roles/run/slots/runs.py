@@ -12,10 +12,11 @@ from enum import Enum
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.core.client.explain import shell_word, slot_taken
+from polity_cli.core.client.explain import slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, merged
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.core.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.core.operations import own_voter

@@ -1,7 +1,7 @@
 """Records which job used a slot. Two jobs that share a role also share its slots, so only the first runs.
 
-A run appends its schedule and a digest of its command to the reason of its tenure, which all voter versions
-store: `nightly [cron 0 3 * * *; command 5f1c]`. Older versions append nothing.
+A run appends its schedule and a digest of its command to the reason of its tenure, as in
+`nightly [cron 0 3 * * *; command 5f1c]`. A stored reason may have no such note.
 """
 
 import hashlib

@@ -28,12 +28,12 @@ from polity_cli.services.units.watchdog_owner import (
     read_claim,
 )
 from polity_cli.system import files, systemd
+from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.unit_files import command_line
+from polity_cli.version import __version__
 
 UNIT = "polity-watchdog.service"
-_OWNER_MODULE = "polity_cli.units.watchdog_owner"
-"""The name that every release runs. The services of a node share the unit, whatever their versions are."""
 HINT = (
     "load the machine's watchdog driver or the softdog module at every boot; see "
     "docs/samples/watchdog-driver@.service. A device cannot be shared, so systemd's RuntimeWatchdogSec= "
@@ -46,6 +46,10 @@ _OTHER_DEVICE_HINT = (
 _SWITCH_DEVICE_HINT = "to switch to a better device, drain the node and run `polity service reload` there"
 _ANSWER_S = 1.0
 """The timeout for a reply from the watchdog owner, which needs no disk and runs at a high priority."""
+_RESTART_S = 10.0
+"""How long to wait for a restarted owner. It needs less than a second on an idle machine."""
+_POLL_S = 0.05
+"""Short, because the node cannot take over a service until the owner is back."""
 
 
 class Watchdog:
@@ -154,12 +158,19 @@ def _claim_for(timing: FenceTiming) -> Claim:
 
 
 class _OwnerAnswer(NamedTuple):
-    """The reply of the watchdog owner process. Earlier versions do not report `device`."""
+    """The reply of the watchdog owner process.
+
+    An armed owner is never restarted, so it can be many releases old, and may omit the last fields.
+    """
 
     is_armed: bool
     timeout_s: int
     error: str
     device: str | None = None
+    version: str | None = None
+
+
+_NO_ANSWER = _OwnerAnswer(False, 0, f"{UNIT} is not responding", "")
 
 
 def _ask() -> _OwnerAnswer:
@@ -169,7 +180,7 @@ def _ask() -> _OwnerAnswer:
             owner.connect(SOCKET)
             return _OwnerAnswer(*json.loads(owner.recv(4096))[: len(_OwnerAnswer._fields)])
     except (OSError, ValueError):
-        return _OwnerAnswer(False, 0, f"{UNIT} is not responding", "")
+        return _NO_ANSWER
 
 
 def unusable(why: str) -> Unfit:
@@ -189,7 +200,7 @@ def problems() -> Iterator[ServiceProblem]:
     """Yield a problem if the owner's device is known to be unreliable. The service keeps using it."""
     answer = _ask()
     usable = [candidate for candidate in watchdog_devices.listed() if not candidate.obstacle]
-    # An owner of an earlier version takes the first device.
+    # An owner that reports no device takes the first one.
     used = (
         usable[:1]
         if answer.device is None
@@ -214,9 +225,15 @@ def _unreliable_device_message(device: Candidate) -> str:
 
 
 def restart_outdated_owner() -> None:
-    """Restart an outdated owner with the installed version, unless its device is armed. Raises Unfit."""
-    if _ask().device is None and not claims():
-        systemd.systemctl("kill", "--", UNIT)
+    """Restart an owner of another version, unless its device is armed. Raises Unfit."""
+    answer = _ask()
+    if answer is _NO_ANSWER or answer.version == __version__ or claims():
+        return
+    systemd.systemctl("kill", "--", UNIT)
+    # A supervisor that is reloaded before the owner is back would find no device.
+    deadline = Deadline(_RESTART_S)
+    while _ask().version != __version__ and deadline.left_s():
+        sleep(_POLL_S)
 
 
 def _owner_unit() -> str:
@@ -232,7 +249,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=notify
-ExecStart={command_line([sys.executable, "-P", "-m", _OWNER_MODULE])}
+ExecStart={command_line([sys.executable, "-P", "-m", "polity_cli", "service", "own-watchdog"])}
 RuntimeDirectory={FOLDER.removeprefix("/run/")}
 RuntimeDirectoryPreserve=yes
 OOMScoreAdjust=-1000

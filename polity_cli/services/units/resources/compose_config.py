@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
@@ -19,7 +20,7 @@ With socket activation, a client would otherwise wait forever for a daemon that 
 _RESTART_POLICY = re.compile(
     rf"^(    restart|        condition): ['\"]?(any|{AUTO_RESTART_POLICIES})", re.MULTILINE
 )
-_VARIABLES_FILE = os.path.join(os.path.dirname(__file__), "compose_variables.yaml")
+_VARIABLES = Path(__file__).with_name("compose_variables.yaml").read_text(encoding="utf-8")
 
 
 class ComposeConfig(NamedTuple):
@@ -75,17 +76,19 @@ def _config_text(command: ComposeCommand) -> str:
     return text
 
 
-def _run(command: ComposeCommand, *args: str) -> str:
+def _run(command: ComposeCommand, *args: str, stdin: str = "") -> str:
     environment = os.environ | dict(command.variables)
-    return systemd.run(*args, timeout_s=ANSWER_S, folder=command.working_folder, environment=environment)
+    return systemd.run(
+        *args, timeout_s=ANSWER_S, folder=command.working_folder, environment=environment, stdin=stdin
+    )
 
 
 def _variables_of_compose_1(command: ComposeCommand) -> tuple[str, list[str]]:
     """Return the project name and the profiles that Compose 1 reads from `.env`. Raises Unfit."""
     if not os.path.isfile(command.env_file):
         return "", []
-    options = ("--env-file", command.env_file, "--file", _VARIABLES_FILE)
-    text = _run(command, *command.program, *options, "config")
+    options = ("--env-file", command.env_file, "--file", "-")
+    text = _run(command, *command.program, *options, "config", stdin=_VARIABLES)
     label_indent = " " * 6
     return _value("project", text, label_indent), _value("profiles", text, label_indent).split(",")
 

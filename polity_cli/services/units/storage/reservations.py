@@ -36,7 +36,7 @@ class ReservationTaken(Unfit):
 class Key(NamedTuple):
     """A reservation key, with 24 bits for the role, 24 for the node, and 16 for the term.
 
-    Other versions of polity depend on this layout.
+    Disks store these keys, so the layout must not change.
     """
 
     role: int

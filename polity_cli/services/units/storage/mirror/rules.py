@@ -25,8 +25,8 @@ class Current(Enum):
     UNCONFIRMED = auto()
     """The mark names this node, but the attached disk has a different or unknown ID.
 
-    Either the current disk was removed, or the mark was written with the wrong ID, as version 0.3.0 did
-    after a disk replacement. Only the operator can tell which.
+    Either the current disk was removed, or the stored mark has had the wrong ID since a disk
+    replacement. Only the operator can tell which.
     """
     ACCEPTED = auto()
     """An operator has chosen this copy, and has accepted the loss of what it lacks."""
@@ -192,7 +192,7 @@ def must_discard(current: Current, replica: ReplicaState, peer: PeerCopy) -> boo
 def must_keep_apart(current: Current, replica: ReplicaState, peer: PeerCopy) -> bool:
     """Return whether the nodes must not connect, because nobody knows which of their copies is better.
 
-    Connecting without discarding is not enough, since a peer on version 0.3.0 discards its own data.
+    Connecting without discarding is not enough, since the peer may have been told to discard its own data.
     """
     return replica.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
 

@@ -1,4 +1,0 @@
-"""Serves a program that imported `polity_cli` before an upgrade, and first uses these names after it."""
-
-from polity_cli.core.consensus.quorum import QuorumPercentage as QuorumPercentage
-from polity_cli.core.consensus.quorum import SimpleMajority as SimpleMajority

@@ -1,1 +1,0 @@
-"""Running supervisors of earlier releases notice an upgrade by the time at which this file changed."""
