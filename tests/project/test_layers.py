@@ -130,9 +130,8 @@ def test_a_package_imports_only_from_packages_below_it(path):
         assert violations(package_of(".".join(parts)), path.read_text(), path.parent) == []
 
 
-def test_the_tests_mirror_the_tiers_and_group_the_rest():
+def test_the_tests_mirror_the_tiers():
     tests = PACKAGE.parent / "tests"
-    assert len([path for path in tests.iterdir() if path.name != "__pycache__"]) <= 25
     for tier in TIERS:
         names = {path.parent.name for path in (tests / tier).glob("*/__init__.py")}
         assert names

@@ -27,6 +27,7 @@ def run(tmp_path):
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
     (tmp_path / "polity_cli").mkdir()
+    (tmp_path / "docs/reference").mkdir(parents=True)
     for name in ("scripts/release", "scripts/soak", "scripts/help.sh", "polity_cli/version.py"):
         shutil.copy(ROOT / name, tmp_path / name)
 
@@ -69,6 +70,14 @@ def test_a_failure_builds_nothing_and_shows_how_to_continue(run):
 )
 def test_an_unknown_name_runs_nothing(run, words):
     assert run(*words)[:2] == (2, [])
+
+
+def test_a_manual_that_has_grown_is_not_released(run, tmp_path):
+    (tmp_path / "docs/reference/cli.md").write_text("generated " * 100_000)
+    assert run("release", "check")[0] == 0
+    (tmp_path / "docs/reference/locks.md").write_text("written " * 100_000)
+    code, _, error = run("release", "check")
+    assert (code, "Rewrite the rule" in error) == (1, True)
 
 
 def test_uncommitted_changes_are_not_released(run):
