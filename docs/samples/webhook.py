@@ -3,6 +3,7 @@
 The file `secret` is that of --webhook-secret-file.
 """
 
+import codecs
 import hashlib
 import hmac
 import json
@@ -10,7 +11,7 @@ import time
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
-SECRET = Path("secret").read_bytes().strip()
+SECRET = Path("secret").read_bytes().removeprefix(codecs.BOM_UTF8).strip()
 done = set()  # In production, store this in your database, in the same transaction as the change.
 
 

@@ -12,7 +12,7 @@ from polity_cli.core.membership.policy import REPLACE_AFTER_S
 from polity_cli.core.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
-from polity_cli.roles.watch.webhook import read_secrets
+from polity_cli.roles.watch.webhook import read_secret
 from polity_cli.system.locks import is_locked
 
 
@@ -29,7 +29,7 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
 
     if settings.watch is not None and settings.watch.secret_file is not None:
         try:
-            read_secrets(settings.watch.secret_file)
+            read_secret(settings.watch.secret_file)
         except BadInput as error:
             yield Finding("watch", WARN, str(error), error.hint)
     if settings.watch is not None and not has_agent("watch.lock"):

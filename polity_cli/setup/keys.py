@@ -13,7 +13,6 @@ from pathlib import Path
 from polity_cli.core.config.environment import unquoted
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import SerfConfig
-from polity_cli.system.text import decoded
 
 KEYRING = "/var/lib/serf/keyring"
 WHERE = f"To see the key, run `polity init` again on the first node, or read {KEYRING} on any node"
@@ -30,8 +29,13 @@ def parse_keys(data: bytes) -> list[str]:
         raise BadInput(
             "the cluster's key is missing", hint=f"paste it, pipe it in, or use --key-file. {WHERE}"
         )
+    try:
+        text = unquoted(data.decode("utf-8-sig"))
+    except UnicodeDecodeError:
+        raise BadInput(
+            "the encoding of the cluster's key is not UTF-8", hint="save the key as plain text, in UTF-8"
+        ) from None
     with suppress(ValueError, TypeError):
-        text = unquoted(decoded(data))
         keys: list[str] = json.loads(text) if text.startswith("[") else [text]
         if keys and all(len(base64.b64decode(key, validate=True)) in _KEY_BYTES for key in keys):
             return keys

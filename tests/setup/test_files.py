@@ -62,7 +62,7 @@ def test_the_operators_settings_stay(set_up, tmp_path):
     mine = {"node_name": "mine", "bind": "127.0.0.3", "rpc_addr": "127.0.0.1:7000", "rpc_auth": "secret"}
     (tmp_path / "a.json").write_text(json.dumps(mine))
     (tmp_path / "polity.json").write_text('{"tags": {"rack": "7"}, "event_handlers": ["user:x=true"]}')
-    (tmp_path / "polity.toml").write_text("# mine\n[roles.a]\npriority = 1", encoding="utf-16")
+    (tmp_path / "polity.toml").write_text("# mine\n[roles.a]\npriority = 1", encoding="utf-8-sig")
     set_up(has_http=True, votes=True)
     assert read(tmp_path / "a.json") == mine
     assert read(tmp_path / "polity-node.json") == {"tags": {"polity-expect": "3"}}

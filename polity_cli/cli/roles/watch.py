@@ -23,7 +23,7 @@ from polity_cli.errors import SerfUnreachable
 from polity_cli.roles.watch.outbox import RoleChange
 from polity_cli.roles.watch.sinks import LineSink, SinkClosed
 from polity_cli.roles.watch.watcher import run_watcher
-from polity_cli.roles.watch.webhook import read_secrets
+from polity_cli.roles.watch.webhook import read_secret
 from polity_cli.system.shortage import end_on_shortage
 from polity_cli.system.signals import StopSignal
 
@@ -104,7 +104,7 @@ def watch(
         raise click.UsageError("--webhook and --webhook-secret-file must be given together")
     if webhook is not None and webhook_secret_file is not None:
         check_url(webhook)
-        read_secrets(webhook_secret_file)
+        read_secret(webhook_secret_file)
     settings = location.settings()
     watch_settings = WatchSettings(
         roles=roles,

@@ -1,8 +1,7 @@
-"""Reads the configuration file, and reports each error with its line and a hint.
+"""Reads the configuration file, and reports each error with its line and a hint."""
 
-The file may be in UTF-8 or UTF-16, with or without a byte-order mark, and with any system's line endings.
-"""
-
+import errno
+import io
 import os
 import re
 from collections.abc import Collection, Iterable
@@ -12,7 +11,6 @@ from polity_cli.core.config.paths import expand_home, is_in_use
 from polity_cli.core.consensus.names import invisible_in
 from polity_cli.errors import BadConfiguration
 from polity_cli.hints import option_or_variable
-from polity_cli.system.text import decoded
 
 _KEYS = (
     "rpc_addr",
@@ -48,17 +46,10 @@ _SYNTAX_HINTS = (
 )
 _DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
 
-MAX_DEPTH = 32
-"""The limit on nested brackets, and on the dots in a key. No setting needs more than a few.
-
-tomllib recurses for each bracket, and its time grows with the square of a key's dots.
-"""
-_TOKEN = r"""(?sx)
-    "{3} (?: \\. | [^\\] )*? (?: "{3,5} | \\?\Z ) | '{3} .*? (?: '{3,5} | \Z )   # multi-line strings
-    | " (?: \\. | [^"\\\n] )*+ "? | ' [^'\n]* '?                              # other strings
-    | \# [^\n]*                                                              # comments
-    | [][{}.,=\n]
-"""
+MAX_BYTES = 1024 * 1024
+"""The size limit of a file with settings. It has room for ten thousand role tables."""
+MAX_DOTS = 500
+"""The limit on the dots in a line, because tomllib's time and memory grow with the square of a key's dots."""
 
 
 class ConfigFile(NamedTuple):
@@ -95,34 +86,45 @@ def read_config(path: str) -> ConfigFile:
 
 
 def read_text(path: str) -> str:
-    """Return the text of a file. Raises OSError, and UnicodeDecodeError for other encodings."""
+    """Return the text of a UTF-8 file. Raises OSError, also if it is too large or has another encoding."""
     with open(path, "rb") as file:
-        return decoded(file.read())
+        data = file.read(MAX_BYTES + 1)
+    if len(data) > MAX_BYTES:
+        raise OSError(errno.EFBIG, "it is larger than the limit of 1 MiB")
+    try:
+        text = io.TextIOWrapper(io.BytesIO(data), encoding="utf-8-sig").read()
+    except UnicodeDecodeError as error:
+        raise _encoding_error(error.object[: error.start]) from None
+    if "\0" in text:  # valid in UTF-8, but never part of a text file
+        raise _encoding_error(data[: data.index(0)])
+    return text
+
+
+def _encoding_error(valid_part: bytes) -> OSError:
+    line = valid_part.count(b"\n") + 1
+    return OSError(errno.EILSEQ, f"the encoding of line {line} is not UTF-8")
 
 
 def _read_toml(path: str) -> dict[str, object]:
     try:
         text = read_text(path)
     except OSError as error:
+        other_file = option_or_variable("with", "config", for_library="with POLITY_CONFIG")
+        hints = {
+            errno.EILSEQ: "save the file as plain text, in UTF-8",
+            errno.EFBIG: "choose the configuration file " + other_file,
+        }
         raise BadConfiguration(
             f"cannot read the configuration file {path}: {error.strerror}",
-            hint="check its permissions, or choose another file "
-            + option_or_variable("with", "config", for_library="with POLITY_CONFIG"),
+            hint=hints.get(error.errno or 0, "check its permissions, or choose another file " + other_file),
         ) from error
-    except UnicodeDecodeError as error:
-        if not re.sub(rb"#[^\r\n]*", b"", error.object).strip():
-            return {}  # a file with only comments may have any encoding
-        line = error.object.count(b"\n", 0, error.start) + 1
-        raise BadConfiguration(
-            f"the configuration file {path} is not valid TOML: line {line} is not in UTF-8",
-            hint="save the file as plain text, in UTF-8",
-        ) from None
     if not text and not os.path.isfile(path) and not os.path.samefile(path, os.devnull):
         raise BadConfiguration(
             f"the configuration {path} is empty: it may be a pipe that was read before",
             hint="save the configuration in a file",
         )
-    _check_depth(path, text)
+    if any(line.count(".") > MAX_DOTS for line in text.split("\n")):
+        raise _nesting_error(path, f"a line has more than {MAX_DOTS} dots")
     import tomllib  # noqa: PLC0415 - slows every command, and elections need no configuration file
 
     try:
@@ -137,32 +139,18 @@ def _read_toml(path: str) -> dict[str, object]:
             if "overwrite" in str(error) or "twice" in str(error)
             else _syntax_hint(lines[int(match[1]) - 1] if match else lines[-1]),
         ) from None
+    except RecursionError:
+        raise _nesting_error(path, "it has hundreds of open brackets") from None
     except ValueError:  # Python refuses to convert thousands of digits
         raise BadConfiguration(
             f"the configuration file {path} contains a number that is too long", hint="shorten that number"
         ) from None
 
 
-def _check_depth(path: str, text: str) -> None:
-    """Raise BadConfiguration if the text exceeds MAX_DEPTH, not counting its strings and comments."""
-    brackets = dots = 0
-    for match in re.finditer(_TOKEN, text):
-        token = match[0]
-        if token in ("[", "{"):
-            brackets += 1
-        elif token in ("]", "}"):
-            brackets -= 1
-        elif token == ".":
-            dots += 1
-        elif token in (",", "=", "\n"):
-            dots = 0
-        if max(brackets, dots) > MAX_DEPTH:
-            line = text.count("\n", 0, match.start()) + 1
-            raise BadConfiguration(
-                f"the configuration file {path} is nested too deeply in line {line}: the limit is "
-                f"{MAX_DEPTH} levels of brackets, or {MAX_DEPTH} dots in a key",
-                hint=_DEFAULT_SYNTAX_HINT,
-            )
+def _nesting_error(path: str, cause: str) -> BadConfiguration:
+    return BadConfiguration(
+        f"the configuration file {path} is nested too deeply: {cause}", hint=_DEFAULT_SYNTAX_HINT
+    )
 
 
 def locate(path: str, key: str) -> str:
@@ -175,7 +163,7 @@ def locate(path: str, key: str) -> str:
     table = ""
     try:
         lines = read_text(path).split("\n")
-    except (OSError, UnicodeDecodeError):
+    except OSError:
         return path
     for number, line in enumerate(lines, 1):
         header = re.match(r"\s*\[+\s*(.+?)\s*\]+\s*(#.*)?$", line)
@@ -204,8 +192,8 @@ def check_keys(path: str, name: str, table: Iterable[str], known: Collection[str
 def resolve_path(config: str, value: str) -> str:
     """Resolve a path setting relative to the file `config`, after stripping whitespace and expanding `~`.
 
-    Earlier versions resolved the literal value relative to the current directory. If a file or ledger exists
-    only at that old location, it stays in use.
+    A file or ledger that exists only at the literal value, relative to the current directory, stays in use.
+    Otherwise a node with such a ledger would silently become a new voter.
     """
     path = os.path.join(os.path.dirname(os.path.abspath(config)), expand_home(value.strip()))
     return value if is_in_use(value) and not is_in_use(path) else path

@@ -228,9 +228,9 @@ def _read_token(option: str | None, path: str | None, environ: Mapping[str, str]
 
     try:
         token = unquoted(read_text(path))
-    except (OSError, UnicodeDecodeError) as error:
+    except OSError as error:
         raise BadConfiguration(
-            f"cannot read Serf's RPC token from {path}: {error}",
+            f"cannot read Serf's RPC token from {path}: {error.strerror}",
             hint="the file must contain only the token, on one line, and this user must be able to read it. "
             "Other users can set SERF_RPC_AUTH instead",
         ) from error

@@ -305,7 +305,7 @@ def reports_on(path: str, cluster_id: bytes) -> list[tuple[str, dict[str, object
             if other.startswith(prefix) and other.endswith(".json"):
                 record, report = os.path.join(folder, other), None
                 with suppress(OSError, ValueError), open(record, "rb") as file:
-                    report = json.loads(file.read())  # also with a byte-order mark or in UTF-16
+                    report = json.loads(file.read())
                 report = report if isinstance(report, dict) else {}
                 if other.endswith(f"-{cluster_id.hex()}.json") or report.get("polity") == cluster_id.hex():
                     reports.append((record, report))

@@ -140,8 +140,6 @@ def read_url(path: str | None) -> str:
         url = unquoted(read_text(path or ""))
     except OSError as error:
         raise DeliveryFailed(f"cannot read the URL from {path}: {error.strerror}") from None
-    except UnicodeDecodeError:
-        url = ""
     if not is_url(url):
         raise DeliveryFailed(f"{path} must contain only a URL: {URL_HINT}")
     return url

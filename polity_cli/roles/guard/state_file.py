@@ -13,14 +13,12 @@ import errno
 import os
 import stat
 from binascii import crc32
-from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardError
 from polity_cli.system import files
-from polity_cli.system.text import decoded
 
 _HEADER = "polity guard "
 _VERSION = 1
@@ -92,16 +90,8 @@ def _parse(data: bytes) -> GuardState | None:
 
 
 def _decode(data: bytes, path: str) -> GuardState:
-    """Parse a state file. Raises GuardError, which gives the reason.
-
-    An editor may have saved the file with other line endings, without the final newline, or in another
-    encoding. The checksum still verifies the content.
-    """
+    """Parse a state file. Raises GuardError, which gives the reason."""
     state = _parse(data)
-    if state is None:
-        with suppress(UnicodeDecodeError):
-            lines = (line.rstrip(" \t") for line in decoded(data).split("\n"))
-            state = _parse("".join(f"{line}\n" for line in lines if line).encode())
     if state is not None:
         return state
     text = data.decode("utf-8", "replace")

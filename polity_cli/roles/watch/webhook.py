@@ -9,6 +9,7 @@ Only a 2xx answer confirms the delivery. Redirects are not followed, because the
 that the user did not name.
 """
 
+import codecs
 import hashlib
 import hmac
 import json
@@ -19,13 +20,11 @@ from types import ModuleType
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlsplit
 
-from polity_cli.core.config.environment import unquoted
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.roles.watch.outbox import RoleChange
 from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
 from polity_cli.system.clock import time
 from polity_cli.system.stop import Stop
-from polity_cli.system.text import RICH_TEXT, decoded
 from polity_cli.system.threads import run_in_thread
 from polity_cli.version import __version__
 
@@ -33,7 +32,6 @@ CONNECT_TIMEOUT_S = 5.0
 """Long enough for TCP to retransmit a lost SYN twice."""
 MIN_SECRET_BYTES = 16
 _TEMPORARY_REFUSALS = (408, 425, 429)
-_BAD_SIGNATURE = (400, 401, 403)
 _MAX_UNFINISHED_REQUESTS = 4
 
 T = TypeVar("T")
@@ -52,34 +50,26 @@ def import_requests() -> ModuleType:
     return requests
 
 
-def read_secrets(path: str) -> tuple[bytes, ...]:
-    """Return the secret from a file, without whitespace or quotes around it. Raises BadInput.
+def read_secret(path: str) -> bytes:
+    """Return the secret in a file, without a byte-order mark or surrounding whitespace. Raises BadInput.
 
-    If the file has quotes, a byte-order mark or UTF-16, its exact bytes follow as a second secret, because a
-    receiver with a copy of the file may use the bytes as they are.
+    A secret may be any bytes, so it is not decoded.
     """
     try:
         with open(path, "rb") as file:
-            data = file.read()
+            secret = file.read().removeprefix(codecs.BOM_UTF8).strip()
     except OSError as error:
         raise BadInput(
             f"cannot read the webhook's secret from {path}: {error.strerror}",
             hint="the file must contain only the secret and be readable by this user; generate a secret "
             "with `openssl rand -hex 32`",
         ) from error
-    as_is = data.strip()
-    if len(as_is) < MIN_SECRET_BYTES:
+    if len(secret) < MIN_SECRET_BYTES:
         raise BadInput(
-            f"the webhook's secret in {path} has {len(as_is)} bytes; at least {MIN_SECRET_BYTES} are needed",
+            f"the webhook's secret in {path} has {len(secret)} bytes; at least {MIN_SECRET_BYTES} are needed",
             hint="generate one with `openssl rand -hex 32`",
         )
-    try:
-        secret = unquoted(decoded(data)).encode()
-    except UnicodeDecodeError as error:
-        if error.reason == RICH_TEXT:
-            raise BadInput(f"cannot use {path}: {error.reason}", hint="save only the secret in it") from None
-        return (as_is,)  # a secret may be any bytes
-    return (secret,) if secret == as_is else (secret, as_is)
+    return secret
 
 
 def idempotency_key(change: RoleChange) -> str:
@@ -171,16 +161,9 @@ class WebhookSink:
 
     def _post(self, change: RoleChange) -> _WebhookAnswer:
         try:
-            secrets = read_secrets(self._secret_file)
+            secret = read_secret(self._secret_file)
         except BadInput as error:
             raise DeliveryFailed(str(error)) from error
-        for secret in secrets:
-            answer = self._post_signed(change, secret)
-            if answer.code not in _BAD_SIGNATURE:
-                break
-        return answer
-
-    def _post_signed(self, change: RoleChange, secret: bytes) -> _WebhookAnswer:
         body, timestamp = json.dumps(change.data()).encode("ascii"), str(int(time()))
         try:
             # No connection pool: changes are so rare that an idle connection would time out in between.

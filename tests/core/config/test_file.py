@@ -1,4 +1,4 @@
-"""Reading configuration, token and secret files with common encodings and mistakes."""
+"""Reading configuration and token files with common mistakes."""
 
 import os
 
@@ -7,9 +7,6 @@ import pytest
 from polity_cli.core.config import settings
 from polity_cli.core.config.file import locate, read_text
 from polity_cli.errors import BadConfiguration
-from polity_cli.roles.watch.webhook import read_secrets
-
-TEXT = 'namespace = "team"\n[roles."café"]\npriority = 2\n'
 
 
 def test_a_serf_configuration_file_is_rejected_as_a_token_file(tmp_path):
@@ -17,11 +14,6 @@ def test_a_serf_configuration_file_is_rejected_as_a_token_file(tmp_path):
     with pytest.raises(BadConfiguration, match="several lines") as caught:
         settings.load(rpc_auth_file=str(tmp_path / "node.json"), config=os.devnull, environ={})
     assert "rpc_auth" in caught.value.hint
-
-
-def test_a_binary_secret_is_kept(tmp_path):
-    (tmp_path / "secret").write_bytes(bytes(range(128, 160)))
-    assert read_secrets(str(tmp_path / "secret")) == (bytes(range(128, 160)),)
 
 
 @pytest.mark.parametrize(
@@ -102,19 +94,6 @@ def test_a_table_matches_its_role_in_any_form_of_the_name(tmp_path):
         path.write_text(f'[roles."{written}"]')
         assert settings.load(config=str(path), environ={}).failover_of(typed) is not None
         assert settings.is_candidate(typed, {"POLITY_CONFIG": str(path)})
-
-
-def test_a_file_with_only_comments_may_have_any_encoding(tmp_path):
-    path = tmp_path / "polity.toml"
-    path.write_bytes("# café\r\n\n  # namespace = 'team'\n".encode("latin-1"))
-    assert settings.load(config=str(path), environ={}).namespace == "polity"
-
-
-def test_a_wrong_encoding_is_reported_with_its_line(tmp_path):
-    path = tmp_path / "polity.toml"
-    path.write_bytes(TEXT.encode("latin-1"))
-    with pytest.raises(BadConfiguration, match="line 2 is not in UTF-8"):
-        settings.load(config=str(path), environ={})
 
 
 def test_a_setting_is_located_in_its_own_table(tmp_path):

@@ -121,8 +121,8 @@ def test_the_configuration_file_comes_from_the_option_then_the_environment_then_
         ("state_dir = [1]", "state_dir must be a string"),
         ("namespace = polity", "is not valid TOML"),
         ('namespace = "a"\nnamespace = "b"', "is not valid TOML"),
-        (b'namespace = "\xff"', "is not valid TOML"),
-        (b"\xff\xfe\x00n", "is not valid TOML"),
+        (b'namespace = "\xff"', "is not UTF-8"),
+        (b"\xff\xfe\x00n", "is not UTF-8"),
     ],
 )
 def test_an_error_names_the_file_and_the_problem(tmp_path: Path, text: str | bytes, message: str) -> None:

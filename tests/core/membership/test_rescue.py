@@ -173,8 +173,6 @@ def test_the_old_ledger_and_a_report_of_the_rescue_are_kept(five: Five) -> None:
     }
     assert [path for path, _ in rescue.reports_on(five.path, new.polity)] == [done.record]
     assert rescue.reports_on(five.path, me.polity) == []
-    Path(done.record).write_text(json.dumps(report), encoding="utf-16")  # as Notepad may save it
-    assert rescue.reports_on(five.path, new.polity) == [(done.record, report)]
     Path(done.record).write_text("")
     assert rescue.reports_on(five.path, new.polity) == [(done.record, {})]
 

@@ -14,7 +14,7 @@ _HEAD = """\
 # Configuration reference
 
 polity works without a configuration file. The [sample file](../samples/polity.toml) lists every key, and the
-[glossary](glossary.md) defines the terms used here.
+[glossary](glossary.md) defines the terms used here. The file must be in UTF-8, and at most 1 MiB long.
 
 ## Your configuration file
 

@@ -1,6 +1,5 @@
 """The guard never forgets a term, although processes are killed and disks fail."""
 
-import codecs
 import errno
 import os
 import resource
@@ -202,25 +201,6 @@ def test_a_full_disk_refuses_a_new_term_but_allows_the_recorded_one(place: Place
 
 
 # Damaged and foreign files
-
-
-@pytest.mark.parametrize(
-    "saved",
-    [
-        lambda data: codecs.BOM_UTF8 + data,
-        lambda data: data.decode().encode("utf-16"),
-        lambda data: data.replace(b"\n", b"\r\n"),
-        lambda data: data.replace(b"\n", b" \n"),
-        lambda data: data[:-1],
-        lambda data: data.replace(b"\n", b"\n\n"),
-    ],
-)
-def test_a_file_that_an_editor_has_saved_is_still_understood(place: Place, saved: Any) -> None:
-    place.state.write_bytes(saved(state_file._encode(GuardState(7, "café"))))
-    assert state_file.read(str(place.state)) == GuardState(7, "café")
-    place.state.write_bytes(saved(state_file._encode(GuardState(7, "café"))).replace(b"7", b"6", 1))
-    with pytest.raises(GuardError, match=r"is damaged|not written by"):
-        state_file.read(str(place.state))
 
 
 GOOD = state_file._encode(GuardState(7, "backup"))

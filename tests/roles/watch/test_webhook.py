@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import json
 import os
 import runpy
@@ -22,7 +23,7 @@ from polity_cli.roles.watch import webhook
 from polity_cli.roles.watch.delivery import DeliveryWorker
 from polity_cli.roles.watch.outbox import Outbox, RoleChange
 from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
-from polity_cli.roles.watch.webhook import WebhookSink, idempotency_key, read_secrets, retry_after_s
+from polity_cli.roles.watch.webhook import WebhookSink, idempotency_key, read_secret, retry_after_s
 from polity_cli.system.stop import Stop
 from tests.proofs.simulator.source import replace_source
 from tests.support.shapes import mismatches
@@ -340,17 +341,18 @@ def test_the_secret_can_be_replaced_at_any_time(tmp_path: Path) -> None:
     assert server.requests[1].headers["X-Polity-Signature"] == signed
 
 
-@pytest.mark.parametrize("read", [bytes.strip, lambda data: data.strip().strip(b'"')])
-def test_a_quoted_secret_works_with_or_without_quotes_at_the_receiver(
-    tmp_path: Path, read: Callable[[bytes], bytes]
-) -> None:
-    path = tmp_path / "secret"
-    path.write_text('"0123456789abcdef0123"\n')
-    secret = read(path.read_bytes()).decode()
-    with receiver(
-        lambda request: 204 if request.headers["X-Polity-Signature"] == request.signature(secret) else 401
-    ) as server:
-        WebhookSink(server.url, str(path), timeout_s=5, stop=Stop()).deliver(change())
+@pytest.mark.parametrize("secret", [b'"0123456789abcdef"', bytes(range(128, 160))])
+@pytest.mark.parametrize(("before", "after"), [(b"", b"\n"), (codecs.BOM_UTF8, b"\r\n")])
+def test_the_secret_is_the_files_content(tmp_path: Path, secret: bytes, before: bytes, after: bytes) -> None:
+    (tmp_path / "secret").write_bytes(before + secret + after)
+    assert read_secret(str(tmp_path / "secret")) == secret
+
+
+def test_a_rejected_change_is_posted_once(tmp_path: Path) -> None:
+    (tmp_path / "secret").write_text('"0123456789abcdef"')
+    with receiver(lambda request: 401) as server, pytest.raises(DeliveryFailed, match="401"):
+        WebhookSink(server.url, str(tmp_path / "secret"), timeout_s=5, stop=Stop()).deliver(change())
+    assert len(server.requests) == 1
 
 
 @pytest.mark.parametrize(
@@ -361,7 +363,7 @@ def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None,
     if text is not None:
         path.write_text(text)
     with pytest.raises(BadInput, match=message) as caught:
-        read_secrets(str(path))
+        read_secret(str(path))
     assert "openssl rand" in caught.value.hint
 
 
