@@ -66,7 +66,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
 
-preload()
+preload("serf.lamport", "version")  # the public names that this module does not import
 
 
 @rewords_errors

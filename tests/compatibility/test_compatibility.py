@@ -1,7 +1,8 @@
-"""Promises to users of earlier versions: what they stored, typed and parsed keeps working.
+"""What any release stored still opens, and what the latest release's manual shows keeps working.
 
-The files in `tests/compatibility/data/` and the literals below were made by the code of that time. Only add
-to them: such ledgers, messages and scripts exist out there.
+The files in `tests/compatibility/data/` and the literals below were made by released code. Never change a
+stored file. `commands.json` also has the hidden commands that units and running processes start. Take a
+command, option, setting or JSON key away only with an upgrade step in the changelog.
 """
 
 import contextlib
@@ -9,6 +10,7 @@ import hashlib
 import json
 import os
 import sqlite3
+import tomllib
 from pathlib import Path
 
 import click
@@ -62,8 +64,6 @@ def test_a_command_has_all_its_former_options(words, options):
     found = {}
     for parameter in command.params:
         kind = list(parameter.type.to_info_dict().get("choices", ())) or parameter.type.name
-        if (options.get(parameter.opts[0]), kind) == ("float", "float range"):
-            kind = "float"  # --timeout always had to be above 0
         kind = "flag" if getattr(parameter, "is_flag", False) or getattr(parameter, "count", False) else kind
         names = [*parameter.opts, *parameter.secondary_opts]
         found |= dict.fromkeys(names, kind)
@@ -94,6 +94,11 @@ def test_the_configuration_file_has_all_its_former_keys():
     for table, former in load("settings.json").items():
         _, _, meanings = config_reference.TABLES[table]
         assert set(former) <= meanings.keys(), table
+
+
+def test_the_programs_that_handlers_crontabs_and_drbd_name_are_still_installed():
+    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+    assert project["scripts"].keys() >= {"polity", "polity-entrypoint", "polity-hook"}
 
 
 # Files
@@ -162,7 +167,7 @@ def test_a_ledger_opens_with_everything_in_it(path, monkeypatch):
 
 
 def test_a_ledger_is_written_as_before(path):
-    """An earlier version of the program can go on with the file."""
+    """The previous release can go on with the file after a downgrade."""
     restore(path, 6)
 
     def row():

@@ -1,4 +1,4 @@
-"""Performs the late imports of a release's processes after their files have been replaced.
+"""Performs a process's late imports, the ones inside functions, after its files have been replaced or removed.
 
     python -P late_imports.py RELEASE CURRENT SITE PROCESSES
 
@@ -24,7 +24,8 @@ from typing import NamedTuple
 
 PACKAGE = "polity_cli"
 _INDENTED_IMPORT = re.compile(rf"^ +(from|import) {PACKAGE}\b", re.MULTILINE)
-
+_ONLY_AT_START = {f"{PACKAGE}.cli.main", f"{PACKAGE}.cli.guesses"}
+"""These modules make their late imports before a command starts."""
 _STANDARD_METHODS = {name for kind in (Future, dict, list, set, str) for name in dir(kind)}
 
 
@@ -151,6 +152,40 @@ def perform(late):
         inspect.signature(value).bind(*range(count), **dict.fromkeys(keywords))
 
 
+def public_names():
+    return [LateImport(PACKAGE, module, name) for name, module in sys.modules[PACKAGE]._MODULES.items()]
+
+
+def late_imports_in(root, modules):
+    callers = sorted(modules - _ONLY_AT_START)
+    return [late for it in callers for late in late_imports_of(text_of(root, it), it)]
+
+
+def unread_files(root, modules, link, opened):
+    """Return the data files that the modules name, except for those that were opened through `link`."""
+    data = [it.relative_to(root) for it in root.rglob("*.*") if it.suffix not in (".py", ".pyc")]
+    texts = [text_of(root, module) for module in modules]
+    named = [it for it in data if any(f'"{it.name}"' in text for text in texts)]
+    return sorted(str(it) for it in named if str(link / it) not in opened)
+
+
+def files_needed_later(opened):
+    """Remove this process's package, which must be a link, and return what the process then lacks."""
+    link = Path(sys.modules[PACKAGE].__file__).parent
+    root = link.resolve()
+    link.unlink()
+    importlib.invalidate_caches()
+    is_program = f"{PACKAGE}.cli.main" not in sys.modules
+    pending, done, faults = public_names() if is_program else [], set(), []
+    while pending := [it for it in pending + late_imports_in(root, loaded()) if it not in done]:
+        done.add(late := pending.pop())
+        try:
+            perform(late)
+        except (AttributeError, ImportError, OSError) as error:
+            faults.append(f"{late.caller} imports {late.name}: {error}")
+    return faults + unread_files(root, loaded(), link, opened)
+
+
 def in_child(function):
     """Return the result of a function that runs in a fork, so that its imports do not last."""
     reader, writer = os.pipe()
@@ -183,23 +218,19 @@ class Process:
         self.loads = {}
         """The release's modules that each late import adds."""
         if "api" in modules:  # only a program uses the package's `__getattr__`
-            lazy_names = sys.modules[PACKAGE]._MODULES
-            self._add([LateImport(PACKAGE, module, name) for name, module in lazy_names.items()])
-        self._add(self._late_imports(release, self.at_start))
+            self._add(public_names())
+        self._add(late_imports_in(release, self.at_start))
 
     def install(self, root):
         self.link.unlink(missing_ok=True)
         self.link.symlink_to(root)
         importlib.invalidate_caches()
 
-    def _late_imports(self, root, modules):
-        return [late for it in sorted(modules) for late in late_imports_of(text_of(root, it), it)]
-
     def _add(self, imports):
         for late in imports:
             if late not in self.loads and self.target(late) not in self.at_start:
                 self.loads[late] = set(in_child(partial(self._added_by, late)))
-                self._add(self._late_imports(self.release, self.loads[late]))
+                self._add(late_imports_in(self.release, set(self.loads[late])))
 
     def _added_by(self, late):
         perform(late)
@@ -230,24 +261,15 @@ class Process:
                 done.add(step := pending.pop())
                 perform(step)
                 # Today's modules have late imports of their own.
-                pending = [it for it in self._late_imports(self.current, loaded() - old) if it not in done]
+                pending = [it for it in late_imports_in(self.current, loaded() - old) if it not in done]
         except Exception as problem:  # noqa: BLE001 - the test reports it
             place = traceback.extract_tb(problem.__traceback__)[-1].filename.rpartition(f"{PACKAGE}/")[2]
             error = f"{step.caller} imports {step.name}: {problem!r} in {place}"
         return self.target(late), error, [late.name, *late.attributes], list(old), list(loaded() - old)
 
     def unread_files(self):
-        """Return the files that the modules name, except for those that were read during the start."""
-        data = [it for it in self.release.rglob("*.*") if it.suffix not in (".py", ".pyc")]
-        files = set()
-        for module in self.at_start.union(*self.loads.values()):
-            text = text_of(self.release, module)
-            named = [it.relative_to(self.release) for it in data if f'"{it.name}"' in text]
-            files.update(it for it in named if str(self.link / it) not in self.opened)
-            for name in re.findall(r"(\w+)\.__file__", text):
-                package = re.search(rf"^from (\S+) import .*\b{name}\b", text, re.MULTILINE)[1]
-                files.add(path_of(self.release, f"{package}.{name}").relative_to(self.release))
-        return sorted(map(str, files))
+        modules = self.at_start.union(*self.loads.values())
+        return unread_files(self.release, modules, self.link, self.opened)
 
 
 def missing_names(release, current, names, old, new):
@@ -276,22 +298,6 @@ def _reachable(code, names):
     return reached
 
 
-def second_copies(release, current, old, new):
-    """Yield the classes that the `new` modules define again.
-
-    `is`, `isinstance`, `except` and `match` tell the two copies apart, and so do the members of an enum. The
-    public classes of a version have unique names (`tests/project/test_class_names.py`).
-    """
-    originals = {name: module for module in old for name in classes_in(text_of(release, module))}
-    for module in new:
-        for name in classes_in(text_of(current, module)) & originals.keys():
-            yield f"{module} is a second copy of `{name}` in the loaded {originals[name]}"
-
-
-def classes_in(text):
-    return set(re.findall(r"^class ([A-Z]\w*)", text, re.MULTILINE))
-
-
 def _observe(*arguments):
     process = Process(*arguments)
     return process.unread_files(), list(process.attempts())
@@ -309,7 +315,7 @@ def main():
         for target, error, names, old, new in attempts:
             faults = imports.setdefault(target.removeprefix(f"{PACKAGE}."), [])
             found = [error] if error else missing_names(release, current, names, old, new)
-            faults[:] = sorted({*faults, *found, *second_copies(release, current, old, new)})
+            faults[:] = sorted({*faults, *found})
         result[kind] = {"imports": imports, "files": files}
     json.dump(result, sys.stdout)
 

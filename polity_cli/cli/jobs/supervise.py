@@ -8,6 +8,7 @@ from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
 from polity_cli.errors import PolityError, SlotTaken, Unfit
+from polity_cli.preload import preload
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.services.jobs import manual, program, timer_stamp
@@ -19,6 +20,7 @@ from polity_cli.services.jobs.unit_files import JobUnits
 
 def carry_out(definition: JobDefinition, spec: RunSpec, location: Location, *, is_manual: bool) -> int:
     """Run the job with its output captured, and return the exit code."""
+    preload()
     if not is_manual and definition.is_newer_than(slot_name(spec.slot)):
         return 0
     if definition.catches_up and not is_manual:

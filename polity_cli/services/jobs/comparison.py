@@ -12,7 +12,7 @@ _NODE_SPECIFIC_OPTIONS = (*LOCATION, "since")
 _VERSION_OPTIONS = ("cron_environment", "cron_umask")
 """These flags are not compared, because the same `polity job add` command can give different values.
 
-It sets them for a new job, but not for a job that an earlier version added.
+It sets them for a new job, but not for a stored job that lacks them, whose environment would change.
 """
 _SCHEDULE_OPTIONS = ("at", "time_zone")
 """`monitoring/status/schedules.py` compares these by their times."""

@@ -36,9 +36,9 @@ class JobDefinition(NamedTuple):
     with_service: str = ""
     """The role of the service on whose node the job runs."""
     has_cron_environment: bool = False
-    """Whether the command gets /etc/environment and its user's limits. Units before 0.2.0 lack the flag."""
+    """Whether the command gets /etc/environment and its user's limits. A stored unit may lack the flag."""
     has_cron_umask: bool = False
-    """Whether the command gets cron's umask. Units written by 0.2.0 or earlier lack the flag."""
+    """Whether the command gets cron's umask. A stored unit may lack the flag."""
     catches_up: bool = False
     """Whether a time that was missed while the job's nodes were off runs after the boot."""
 

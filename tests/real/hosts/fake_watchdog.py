@@ -33,11 +33,11 @@ def install(host):
     _replace_owner(host, f"/opt/polity/bin/python -m {__name__}")
 
 
-def install_on_debian(host):
-    """The same for the package of any release, which lacks the tests."""
+def install_without_tests(host, python):
+    """The same for the installation that this interpreter uses, which lacks the tests."""
     path = "/usr/local/lib/fake_watchdog.py"
-    host.install(path, Path(__file__).read_text().replace("polity_cli.services.units", "polity_cli.units"))
-    _replace_owner(host, f"/usr/bin/python3 {path}")
+    host.install(path, Path(__file__).read_text())
+    _replace_owner(host, f"{python} {path}")
 
 
 def _replace_owner(host, command):

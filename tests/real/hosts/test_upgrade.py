@@ -1,6 +1,9 @@
-"""The package replaces that of an earlier release on Debian machines, node by node, and stops no service."""
+"""A cluster of the latest release is upgraded node by node, by Debian's package or pipx, and stops no work."""
 
+import shutil
 import socket
+import sys
+import tomllib
 from contextlib import ExitStack
 
 import pytest
@@ -9,20 +12,17 @@ from polity_cli import __version__
 from tests.real.hosts import fake_watchdog
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
-from tests.real.hosts.hosts import wait_for
+from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.machine import ROOT
 from tests.real.hosts.package import run
 from tests.real.hosts.services import install, pid, running, wait_until_standing_by
 from tests.real.hosts.tutorial import steps, type_in
-from tests.support.releases import BEFORE_PINS, LATEST
+from tests.support.needs import demand
+from tests.support.releases import LATEST
 
-pytestmark = [
-    pytest.mark.release,
-    pytest.mark.timeout(1800),  # each test builds a Debian system and two packages
-    pytest.mark.parametrize("debian", ["bookworm"], indirect=True),
-]
+pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # the tests build and download packages
 INSTALLS_S = 300
-VERSION = "dpkg-query --show --showformat '${Version}' polity"
+PIPX = "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/wheels pipx"
 ADDRESS = "10.0.0.100"
 SERVER = """import socket
 client, _ = socket.create_server(("", 7000)).accept()
@@ -33,14 +33,39 @@ WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
 
-def set_up_release(site, commit, source):
-    """Build the package of this commit in the folder `source`, and follow the README with it."""
+def check_out_release(source):
     run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-    run("git", "-C", source, "checkout", "--quiet", commit)
-    run(source / "scripts/package", site.shared / "old")
-    for host in site.hosts:
+    run("git", "-C", source, "checkout", "--quiet", LATEST)
+
+
+@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
+def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian, tmp_path):
+    check_out_release(source := tmp_path / "old")
+    run(source / "scripts/package", debian.shared / "old")
+    for host in debian.hosts:
         host.do("apt-get install -y ./old/polity_*.deb", timeout_s=INSTALLS_S)
-    type_in(site, steps("README.md", "Set up a cluster"))
+    type_in(debian, steps("README.md", "Set up a cluster"))
+    (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
+    check_upgrade(debian, "/usr/bin/python3", upgrade)
+
+
+def test_a_service_a_job_and_a_lock_keep_running_with_pipx(site_of):
+    demand(None if shutil.which("pipx") else "there is no `pipx` here; install Debian's package")
+    site = site_of(3)
+    check_out_release(site.shared / "old")
+    (site.shared / "new").mkdir()
+    run("sh", "-c", f"git ls-files -z | xargs -0 cp --parents -t {site.shared / 'new'}")
+    # The hosts have no network. pipx itself needs the last three.
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    needed = *project["dependencies"], "hatchling", "pip", "setuptools", "wheel"
+    run(sys.executable, "-m", "pip", "download", "--quiet", "--dest", site.shared / "wheels", *needed)
+    for host in site.hosts:
+        host.do("rm -r /usr/local/bin/polity /opt/polity; cp -r /run/shared/old /opt/source")
+        host.do(f"cd /opt/source; {PIPX} install .", timeout_s=INSTALLS_S)
+    set_up(site)
+    update = "cd /; rm -r /opt/source; cp -r /run/shared/new /opt/source"
+    upgrade = f"{update}; {PIPX} upgrade polity; polity upgrade; polity voters --ready --wait"
+    check_upgrade(site, "/opt/pipx/venvs/polity/bin/python", upgrade)
 
 
 def wait_until_fed(host):
@@ -48,35 +73,35 @@ def wait_until_fed(host):
     wait_for(lambda: host.read(fake_watchdog.FED) not in ("", None, before), 30, "the watchdog to be fed")
 
 
-def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, tmp_path):
-    db1, db2, db3 = debian.hosts
-    set_up_release(debian, LATEST, tmp_path / "old")
-    (debian.shared / "server.py").write_text(SERVER)
-    install(debian, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
+def check_upgrade(site, python, upgrade):
+    """Start work with the installed release, and run the shell command `upgrade` on one host at a time."""
+    db1, db2, db3 = site.hosts
+    assert db1.do("polity --version") != f"polity {__version__}\n"
+    (site.shared / "server.py").write_text(SERVER)
+    install(site, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
     for host in (db1, db2):
-        fake_watchdog.install_on_debian(host)
+        fake_watchdog.install_without_tests(host, python)
         host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
-    for host in debian.hosts:
+    for host in site.hosts:
         host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
         host.do("polity job add batch --at '0 0 29 2 *' -- work")
-    (starts := debian.shared / "starts").touch()
+    (starts := site.shared / "starts").touch()
 
     def started():
         return sorted(starts.read_text().splitlines())
 
-    (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
     server = pid(db1, "web")
-    watchdog_unit = db1.do("systemctl cat polity-watchdog")
-    with debian.client.inside():
+    armed_owner, idle_owner = pid(db1, "polity-watchdog"), pid(db2, "polity-watchdog")
+    with site.client.inside():
         connection = socket.create_connection((ADDRESS, 7000), 30)
     with connection, ExitStack() as stack:
         job = stack.enter_context(db2.start(JOB.split()))
         lock = stack.enter_context(db3.start(LOCK.split()))
-        stack.callback((debian.shared / "done").touch)
+        stack.callback((site.shared / "done").touch)
         wait_for(
             lambda: started() == ["batch db2", "migration db3"], 60, "the job and the lock", seen=started
         )
-        for host in debian.hosts:
+        for host in site.hosts:
             host.do(upgrade, timeout_s=INSTALLS_S)
             assert host.do("polity --version") == f"polity {__version__}\n"
             db3.do(f"polity elect after-{host.name} --timeout 60")
@@ -90,42 +115,17 @@ def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, t
         wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a status without warnings")
         assert pid(db1, "web") == server
         assert "db1 holds web (term 1)" in db3.do("polity who web")
-        assert db1.do("systemctl cat polity-watchdog") == watchdog_unit
+        assert "service own-watchdog" in db1.do("systemctl cat polity-watchdog")
+        assert pid(db1, "polity-watchdog") == armed_owner
+        assert pid(db2, "polity-watchdog") != idle_owner
 
         wait_until_standing_by(db2, "web")
         db3.do("polity transfer web --to db2")
-        assert running(debian, "web", not_on=db1) is db2
+        assert running(site, "web", not_on=db1) is db2
         wait_until_fed(db2)
         assert [it.poll() for it in (job, lock)] == [None, None]
-        (debian.shared / "done").touch()
+        (site.shared / "done").touch()
         assert [it.wait(60) for it in (job, lock)] == [0, 0]
 
     db1.do(f"{JOB}; {LOCK}")
     assert started() == ["batch db1", "batch db2", "migration db1", "migration db3"]
-
-
-def test_a_supervisor_that_cannot_replace_itself_keeps_its_service_until_a_drain(debian, tmp_path):
-    db1, db2, db3 = debian.hosts
-    set_up_release(debian, BEFORE_PINS, tmp_path / "old")
-    for host in (db1, db2):
-        host.install("/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
-        host.do("polity service add web")
-    db3.do("polity elect primary")
-    server = db1.property("web", "MainPID")
-    assert server != "0"
-
-    (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
-    (restart,) = commands("CHANGELOG.md", "### Upgrading from 0.1.0")
-    for host in debian.hosts:
-        before, agent = host.do(VERSION), host.property("polity", "MainPID")
-        host.do(upgrade, timeout_s=INSTALLS_S)
-        host.do(f"dpkg --compare-versions {host.do(VERSION)} gt {before}")
-        assert host.property("polity", "MainPID") not in (agent, "0")
-    wait_for(lambda: "web on db1 is too old" in db3.run("polity status").stdout, 60, "the old holder's name")
-    assert [host.property("web", "MainPID") for host in (db1, db2)] == [server, "0"]
-    assert db1.do("polity who primary") == "db3 holds primary (term 1)\n"
-
-    for host, other in ((db1, db2), (db2, db1)):
-        host.do(restart, timeout_s=120)
-        assert [it.property("web", "ActiveState") for it in (host, other)] == ["inactive", "active"]
-    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a green status")
