@@ -1,7 +1,7 @@
 """The names that programs may import, and the ways in which programs may call them.
 
-`data/library.json` lists the names and members that the manual shows, by module. Take one from it only with an
-upgrade step in the changelog. A value is one of these:
+`data/library.json` lists the names and members that the manual shows, by module. Take one from it only with
+an upgrade step in the changelog. A value is one of these:
 
 - parameters, without annotations; those that end in "=" are optional
 - the full name of the same object in another module

@@ -1,4 +1,4 @@
-"""Performs a process's late imports, the ones inside functions, after its files have been replaced or removed.
+"""Performs a process's late imports, the ones inside functions, after its files are replaced or removed.
 
     python -P late_imports.py RELEASE CURRENT SITE PROCESSES
 

@@ -1,4 +1,4 @@
-"""The units that any release has written work with today's code, even if a boot comes before `polity upgrade`."""
+"""The units of any release work with today's code, even if a boot comes before `polity upgrade`."""
 
 import re
 from glob import glob

@@ -1,4 +1,4 @@
-"""A cluster of the latest release is upgraded node by node, by Debian's package or pipx, and stops no work."""
+"""The latest release is upgraded node by node, by Debian's package or pipx, and keeps working."""
 
 import shutil
 import socket

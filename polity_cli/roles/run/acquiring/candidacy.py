@@ -8,10 +8,6 @@ from polity_cli.core.consensus.quorum import SimpleMajority
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.election.steps import run_election
-
-# `run_election` imports this lazily. Load it now, because an upgrade may replace the files while a run is
-# waiting.
-from polity_cli.core.membership import auto_bootstrap  # noqa: F401
 from polity_cli.core.operations.gate import is_crowded
 from polity_cli.core.operations.starting_agents import RETRY_S
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
