@@ -22,7 +22,7 @@ def error(kind="down", role="web", node=None):
 
 
 def warning(kind="no_spare", role=None, node=None):
-    return Problem(Level.WARNING, *error(kind, role, node)[1:], node)
+    return error(kind, role, node)._replace(level=Level.WARNING)
 
 
 class World:
