@@ -3,6 +3,7 @@
 import inspect
 from datetime import timedelta
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
@@ -57,3 +58,9 @@ def test_a_number_or_none_is_accepted_as_a_truth_value(tmp_path: Path):
     with Polity(state_dir=tmp_path) as polity:
         polity.hold("job", wait=0, lease_s=10.0, take_over=1, kill=None)
         assert isinstance(polity.run_election("job", wait=1, timeout_s=5).exception(20), SerfUnreachable)
+
+
+def test_the_hint_for_events_without_a_client_names_a_function_that_exists():
+    with pytest.raises(BadInput) as refused:
+        Polity(events=[])
+    assert resolve_name(refused.value.hint.rpartition(" = ")[2].removesuffix("()")) == SerfClient.connect

@@ -66,7 +66,7 @@ class RunInvocation(NamedTuple):
     start_tick: int = 0
     """A time just before the command started, in clock ticks since the boot."""
     pid_scope: str = ""
-    """Names the boot and the PID namespace to which both numbers apply. Empty if unknown."""
+    """Names the boot and the PID namespace to which both numbers apply. Empty if that is unknown."""
 
 
 class RunRecord(NamedTuple):
