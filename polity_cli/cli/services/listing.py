@@ -85,7 +85,7 @@ def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedSe
 
 
 def _own_services() -> list[WorkReport]:
-    """Read this node's services from their files, because old supervisors and hook nodes send no reports."""
+    """Read this node's services from their files, because a node with a hook sends no reports."""
     try:
         definitions = [service.definition() for service in ManagedService.all()]
     except (PolityError, OSError):

@@ -77,7 +77,7 @@ class Follower:
 
     @property
     def is_served(self) -> bool:
-        """Whether the agent reports all changes. Agents of earlier versions do not."""
+        """Whether the agent reports each change of these roles. It does not serve all roles one by one."""
         return not self._follows_all and self._subscription.served >= self._roles
 
     @property

@@ -1,6 +1,6 @@
 """Asks the voters' agents what they know about nodes that Serf shows as gone (`transport/sightings.py`).
 
-Hooks and older agents do not answer, so the lack of an answer is no evidence either way.
+Hooks and unreachable nodes do not answer, so the lack of an answer is no evidence either way.
 """
 
 from collections.abc import Collection, Iterator, Mapping

@@ -20,7 +20,7 @@ from polity_cli.core.consensus.work_locks import is_lock, lock_of
 ACTIVE_ONLY = "\x02"
 """Requests this list, as the `after` of a `ListRegisters`.
 
-It sorts before all roles, so a voter of an earlier version answers at once, with its ordinary list.
+It is not a valid role name, so it cannot be mistaken for one.
 """
 _INTERNAL_PREFIXES = drain_marks.PREFIX, uses.PREFIX, work_locks.PREFIX
 

@@ -24,7 +24,7 @@ MAX_TIME_ROUND = 3 * 2**40
 """The highest round that is derived from the time of day in milliseconds, which reaches it in 2074.
 
 A voter that missed this round must still accept the rounds that follow. So the value is well below
-`MAX_JUMP`, and below 2**42, the limit of earlier versions.
+`MAX_JUMP`.
 """
 
 

@@ -93,7 +93,7 @@ def has_agreed(surveyed: RescueNotes, now: RescueNotes, attempt: bytes, rescue: 
 
 
 class Survivor(NamedTuple):
-    """A node that answers. `notes` is None if it cannot take part, as with an agent of version 0.5.0."""
+    """A node that answers. `notes` is None if it cannot take part, as with a hook."""
 
     voter: bytes
     voter_list: VoterList | None

@@ -45,7 +45,7 @@ ROLLED_BACK = MAX_SERIAL + 1
 
 SERIAL_ENTRY_BYTES = 16
 NO_CHECK = b"no check".ljust(SERIAL_ENTRY_BYTES)
-"""A special serial entry that keeps hooks from checking the voter list. Earlier versions ignore it."""
+"""A special serial entry that keeps hooks from checking the voter list."""
 _TAG_BYTES = 8
 _PRIME = 2**61 - 1
 

@@ -254,7 +254,7 @@ class Rejoiner:
         direct = payloads(questions.ask(self._agent, lambda: peers, agents, question, Deadline(_ANSWER_S)))
         answers = set(direct.values())
 
-        # A query starts unfiltered handlers, so it is only for voters with a hook or an older agent.
+        # A query starts unfiltered handlers, so it is only for voters that cannot be asked directly.
         silent = (others & view.listed_voters) - direct.keys()
         if answers <= {NO} and (silent or not direct):
             nodes = node_filter(silent, len(payload)) if direct else []

@@ -88,7 +88,7 @@ def check_undrained(
 def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
     """Return the drained nodes like `drained_in`, using one short list query.
 
-    The result is empty if the voters are too old to support lists. Raises NoQuorum.
+    The result is empty if a register does not fit into a reply. Raises NoQuorum.
     """
     voter_list = session.voter_list(deadline=deadline)
     prefix = drain_marks.PREFIX

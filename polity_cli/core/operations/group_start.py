@@ -53,7 +53,7 @@ def wait_for_group_start(session: Session, limit: Deadline, deadline: Deadline) 
     if len(members) > SMALL_GROUP and not any(node.votes for node in members):
         session.records.find(deadline)  # lasts until the first agents are up, whose tags show what they do
         members = session.members()
-    # Only a recent start justifies the delay, because older agents or drains can prevent a trim for good.
+    # Only a recent start justifies the delay, because drains can prevent a trim for good.
     if not may_become_large(members) or not any(map(awaits_cluster, members)) or not limit.left_s():
         return False
     _wait_for_bootstrap(session, limit, deadline)

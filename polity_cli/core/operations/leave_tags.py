@@ -36,8 +36,7 @@ def keep_announced(session: Session) -> None:
 def retire(session: Session) -> None:
     """Show that the node has neither work nor a vote, by deleting its voter tag.
 
-    Older agents add every tagged node. The tag stays until now, so that new nodes find the voters instead of
-    bootstrapping a second cluster.
+    The tag stays until now, so that new nodes find the voters instead of bootstrapping a second cluster.
     """
     _change(session, {session.namespace: "", auto_tag(session.namespace): LEAVING})
 

@@ -1,6 +1,6 @@
 """Copies the roles' logs to this node's voter after it has been added (`consensus/log_copy.py`).
 
-Agents send their logs in large pages, even after they have lost their vote. Hooks and older agents are asked
+Agents send their logs in large pages, even after they have lost their vote. Hooks are asked
 for one role at a time, which works only while they are voters.
 """
 
@@ -32,7 +32,7 @@ def wait_for_log_copies(session: Session, deadline: Deadline) -> list[str]:
     """Give the voters up to LOG_COPY_S to copy the logs, and return those that have not finished.
 
     Call this after the node has lost its vote, while its agent still runs. Voters that cannot be asked, such
-    as hooks and older agents, are not awaited. A lost log must not stop a leave, so this raises nothing.
+    as hooks, are not awaited. A lost log must not stop a leave, so this raises nothing.
     """
     deadline = deadline.within(LOG_COPY_S)
     copying: set[str] = set()

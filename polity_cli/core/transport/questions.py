@@ -1,7 +1,7 @@
 """Sends requests outside the consensus protocol, such as for status reports, to any node's agent.
 
 Such a *question* has a topic, and both request and reply carry a map. Questions use only direct connections,
-never Serf's gossip. There is no reply from a node with a hook, an older agent, or an unreachable node.
+never Serf's gossip. There is no reply from a node with a hook, or from an unreachable node.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -16,7 +16,7 @@ from polity_cli.core.transport.endpoint import Peer
 from polity_cli.system.clock import Deadline
 
 QUESTION = b"status of \0"
-"""Older agents treat this prefix as `directory.ASK_STATUS`, so they forward it without logging a warning."""
+"""The prefix of a question. It extends `directory.ASK_STATUS` by a byte that no node's name has."""
 WITHIN_S = "within_s"
 """The optional key that holds the sender's timeout."""
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
 
 WON = b"won an election"
-"""The announcement with which a process tells its own agent about a win. Older agents ignore it."""
+"""The announcement with which a process tells its own agent about a win."""
 LAST_WIN = "last win"
 """The topic that asks how long ago a `node` has won an election that shows it to be alive."""
 CONTACTS = "contacts"

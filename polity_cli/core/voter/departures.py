@@ -18,10 +18,7 @@ from polity_cli.system import files
 YES = b"yes"
 NO = b"no"
 ASKS_ADDRESS = b"\0"
-"""The prefix that turns a query about a node into a request for its address.
-
-Earlier versions see an unknown name, and reply NO.
-"""
+"""The prefix that turns a query about a node into a request for its address."""
 _STATUS_AFTER = {
     "member-join": MemberStatus.ALIVE,
     "member-failed": MemberStatus.FAILED,
@@ -30,10 +27,7 @@ _STATUS_AFTER = {
 
 
 def query_name(namespace: str) -> str:
-    """Return the name of the query that asks about an absent node: whether it has left, or where it was.
-
-    The query has a name of its own so that voters of older versions never receive it.
-    """
+    """Return the name of the query that asks about an absent node: whether it has left, or where it was."""
     return f"{namespace}/left"
 
 

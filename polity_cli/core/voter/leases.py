@@ -259,7 +259,7 @@ def age(db: LedgerDb) -> None:
 
 
 def _save_remainders(db: LedgerDb) -> None:
-    """Replace each outdated lease by what is left of it. Earlier versions read the result like any lease."""
+    """Replace each outdated lease by what is left of it."""
     with nullcontext() if db.is_in_transaction else db.transaction():
         # Read the clock under the write lock: a renewal in between would seem to be from the future.
         now_ms = _now_ms()

@@ -7,7 +7,7 @@ from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.messages import NO_POLITY
 
 AFFILIATION = "affiliation"
-"""The topic of the question (`transport/questions.py`). Agents up to version 0.5.0 do not answer it."""
+"""The topic of the question (`transport/questions.py`). Hooks do not answer it."""
 
 
 class Affiliation(NamedTuple):

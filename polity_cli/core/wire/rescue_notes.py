@@ -7,7 +7,7 @@ from polity_cli.core.consensus.tenure import MAX_NODE_BYTES
 from polity_cli.core.wire.fields import array, sized, text, whole
 
 RESCUE = "rescue"
-"""The topic of the question (`transport/questions.py`). Agents up to version 0.5.0 do not answer it."""
+"""The topic of the question (`transport/questions.py`). Hooks do not answer it."""
 _MAX_RULE_VALUE = 1_000_000
 
 

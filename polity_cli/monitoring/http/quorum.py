@@ -28,7 +28,7 @@ _RELOAD_S = 0.1
 _LIST_TIMEOUT_S = 1.0
 """The timeout for listing roles. If listing fails, there is still time to query the client's role."""
 _LIST_BACKOFF_S = 10.0, 600.0
-"""The first and longest backoff after listing roles has failed. Older versions ignore list requests."""
+"""The first and longest backoff after listing roles has failed. Slow voters must not get more work."""
 
 
 class ListedTenures:

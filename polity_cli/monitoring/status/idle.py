@@ -21,7 +21,7 @@ from polity_cli.roles.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, sleep
 
 _START_S = 10.0
-"""How long a new holder's run may take to record a lease. Earlier versions ask for the role every 5 s."""
+"""How long a new holder's run may take to record a lease."""
 _SETTLE_S = 2.0
 """How long a role must stay idle, so that a failover or switchover in progress is not reported."""
 
@@ -149,7 +149,7 @@ class IdleRoles:
         may_run = any(lease.left_s or lease.older_s for lease in leases)
         has_had_a_lease = any(lease.term >= tenure.term for lease in leases)
         if has_had_a_lease:
-            # Runs with --keep and runs of earlier versions do not mark their tenure as leased. A service
+            # Runs with --keep do not mark their tenure as leased. A service
             # always needs a run, so it is idle once its lease has expired.
             is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
             return IdleCause.LEASE_OVER if is_over else None

@@ -35,7 +35,7 @@ from polity_cli.system.clock import Deadline
 _FEW_ROLES = 10
 """With up to this many held roles, use one query per role, which is fast enough and more widely supported."""
 _LIST_TIMEOUT_S = 1.0
-"""The time limit for listing all leases. Agents need milliseconds, but early releases never answer."""
+"""The time limit for listing all leases. Agents need milliseconds, but a voter may be slow or down."""
 
 
 def read_queue_view(session: Session, seat: str, deadline: Deadline) -> View:

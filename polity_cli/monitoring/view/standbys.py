@@ -132,8 +132,7 @@ def _eligibility(
 def _reported_problem(report: NodeReport, runs: Sequence[WorkReport]) -> str:
     """Return the problem in a node's report, or an empty string.
 
-    A fault counts even if no run is listed, because runs of early versions are not reported but also need the
-    disk.
+    A fault counts even if no run is listed, because a run that is not reported needs the disk too.
     """
     return max((why_unfit(report, work) for work in runs), default=report.fault)
 

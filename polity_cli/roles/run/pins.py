@@ -140,7 +140,7 @@ def contenders(session: Session, seat: str, deadline: Deadline, *, confirm: bool
     role, _ = split_seat(seat)
     alive = set(alive_nodes(session))
     places = merged_places(session, role, deadline, is_urgent=True)
-    if places is None:  # Voters of early versions do not support queues.
+    if places is None:  # too few voters have answered
         return alive
     holder = session.tenure_of(seat, deadline=deadline).holder
     if confirm:

@@ -2,8 +2,8 @@
 
 A place in the queue proves little, because its process may have died or become ineligible up to a minute ago.
 However, a standby runs its `only_if` check just before it renews its place. This module therefore asks the
-first standbys to renew now (`places.ASKER`), and waits for a renewal. Older versions ignore the request, but
-renew within a minute anyway.
+first standbys to renew now (`places.ASKER`), and waits for a renewal. A standby that misses the request
+renews within a minute anyway.
 """
 
 from math import inf

@@ -70,7 +70,7 @@ class LeavingCommands:
         """Find commands that lost their roles before this drain saw them, as after an earlier drain."""
         listed = []
         is_complete = False
-        with suppress(NoQuorum):  # Voters of earlier versions cannot list leases.
+        with suppress(NoQuorum):  # the voters may be too slow to list the leases
             answers = session.leases.running(deadline=Deadline(ANSWER_S))
             listed = [lease for leases in answers for lease in leases]
             # A truncated listing replaces the shortest leases, which are the ones needed here, with one entry

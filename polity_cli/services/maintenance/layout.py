@@ -141,7 +141,7 @@ class Layout:
         return None
 
     def _preferred_nodes(self, role: str) -> list[str]:
-        """Return the distinct --prefer values of the running supervisors. Earlier versions report none."""
+        """Return the distinct --prefer values of the running supervisors."""
         running = (work for runs in self.view.work(role).values() for work in runs if work.is_running)
         return sorted({known_as(work.prefer, self.view.members) for work in running if work.prefer})
 

@@ -374,8 +374,7 @@ def _known_name(session: Session, role: str) -> str:
     ):
         raise BadInput(
             f"{name} cannot be pinned, because it has never run as a managed service",
-            hint="you can only pin a service that was set up with `polity service add` and has run with "
-            "this version",
+            hint="you can only pin a service that was set up with `polity service add`, and has run",
         )
     return split_seat(name)[0]
 

@@ -99,6 +99,6 @@ class QuorumHold:
             return work.kind == Kind.SERVICE and not work.phase
         if work.needs_quorum or work.is_unit_stopping or work.phase == Phase.STOPPING:
             return True
-        # `polity run`, Python programs and older supervisors stop only when their own node shuts down.
+        # `polity run` and Python programs stop only when their own node shuts down.
         is_active = work.phase in (Phase.STARTING, Phase.UP)
         return is_active and not work.is_pinned and now_s < self._began_s + STRAGGLER_S

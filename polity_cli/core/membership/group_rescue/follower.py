@@ -40,7 +40,7 @@ _CHANGE_TIMEOUT_S = 60.0
 _SAMPLE = 3
 """How many nodes of each cluster are asked. Asking all would connect every node to every other."""
 _FRUITLESS_QUESTIONS = 8
-"""How often a node asks about one voter list. Older agents never answer, and the others may not know."""
+"""How often a node asks about one voter list. Hooks never answer, and the others may not know."""
 _ADVICE = {
     ReasonToStay.TWO_SUCCESSORS: "Choose one, and see `polity dissolve --help` for giving up the other",
     ReasonToStay.OLD_QUORUM: "If the old voters are back, see `polity dissolve --help`",

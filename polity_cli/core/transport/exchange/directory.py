@@ -16,7 +16,7 @@ T = TypeVar("T")
 ASK_STATUS = b"status of "
 """This prefix and a node's name ask another agent for the status of that node in its Serf.
 
-No message to a voter starts with the prefix. Agents of earlier versions do not answer the request.
+No message to a voter starts with the prefix.
 """
 
 

@@ -136,7 +136,7 @@ function verdict() {
   const rest = outlook(electorate, faults ? " more" : "");
   const voters = faults || (enrolled.length === 1 ? "The only voter is responding." : `All ${enrolled.length} voters are responding.`);
   const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
-  // A page that stays open may meet an agent of an earlier version, whose status has no `work` key.
+  // `work` is null without a quorum.
   return state.work ? [`${state.work.summary}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
 }
 

@@ -40,7 +40,7 @@ from polity_cli.system.stop import Stop
 _SUBSCRIBE_AFTER_S = 0.02
 """The delay before subscribing to a role's changes, so that short holds avoid the cost of a subscription."""
 _MAX_RETRY_DELAY_S = 5.0
-"""The maximum delay between failed heartbeats. Older agents treat each one as a malformed message."""
+"""The maximum delay between failed heartbeats. More of them would only burden slow voters."""
 _TICK_S = 0.05
 """How often to check for role changes and overdue roles while a heartbeat is unanswered."""
 _SERF_CONFIRMATION_S = 2.0

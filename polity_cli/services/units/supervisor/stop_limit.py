@@ -1,6 +1,6 @@
 """Extends the time that a plain service has to stop, as long as every standby respects the work lock.
 
-A plain service (`Definition.is_plain`) may have older standbys that wait only for the role's lease.
+A plain service (`Definition.is_plain`) may have `polity run` standbys, which wait only for the role's lease.
 """
 
 from contextlib import suppress

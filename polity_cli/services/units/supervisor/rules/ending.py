@@ -90,7 +90,7 @@ def stop_work(
     """Begin to stop the service, which ends the term.
 
     The work lock keeps other supervisors waiting, so the units get their own stop timeouts. However, a plain
-    service may have older standbys that ignore the lock and wait only for the role's lease.
+    service may have `polity run` standbys, which ignore the lock and wait only for the role's lease.
     """
     role, lock = facts.leases
     keeps_pin = state.mode is Mode.PINNED and not lock.lost
