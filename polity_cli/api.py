@@ -585,7 +585,7 @@ class Polity:
         if name not in view.queues:
             raise NoQuorum(
                 f"no voter returned the queue of waiters for {role}",
-                hint="see `polity voters`; voters of earlier versions keep no queue",
+                hint="see `polity voters`",
             )
         return waiting(view, name)
 

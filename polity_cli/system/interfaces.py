@@ -97,7 +97,6 @@ class Assigned(NamedTuple):
     is_virtual_ip: bool = False
     """Whether `assign` has set it."""
     is_global: bool = True
-    has_route: bool = True
 
 
 class LinkEvents:
@@ -150,14 +149,12 @@ def assigned() -> list[Assigned]:
 def _assigned_in(message: bytes) -> Assigned:
     _, prefix, flags, scope, index = _ADDRESS.unpack_from(message)
     attributes = dict(_records(message[_ADDRESS.size :], _ATTRIBUTE))
-    (more_flags,) = struct.unpack("=I", attributes.get(_IFA_FLAGS, bytes(4)))
     return Assigned(
         ip_interface((attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS], prefix)),
         index,
         is_permanent=bool(flags & _PERMANENT),
         is_virtual_ip=attributes.get(_IFA_RT_PRIORITY) == _VIRTUAL_IP_METRIC,
         is_global=scope == 0,
-        has_route=not more_flags & _NO_PREFIX_ROUTE,
     )
 
 

@@ -43,7 +43,7 @@ def _serve(listener: socket.socket, reload: Callable[[], str]) -> None:
 def request(pid: int, *, may_signal: bool = True, log: str = "`journalctl -u polity`") -> None:
     """Ask a process to reload, and wait for it. Raises Unfit, with a hint that points to `log`.
 
-    With `may_signal`, a process that accepts no requests, such as an older version, is sent SIGHUP.
+    With `may_signal`, a process that does not listen, such as an agent that is restarting, is sent SIGHUP.
     """
     try:
         with socket.socket(socket.AF_UNIX) as channel:

@@ -50,7 +50,6 @@ EXCEPTIONS = {
         "monitoring/notify/message.py:compose",
         "roles/run/work_lock.py:strays",
         "monitoring/status/setup_problems.py:_supervisor_findings",
-        "services/units/setup/earlier_supervisors.py:record_in",
         "core/wire/managed_services.py:problems_in",
     ],
     "formats lines, backticks or control characters for output, whatever the wording": [

@@ -72,8 +72,7 @@ def transfer(
     takes over. A running job that was added with --with is interrupted, with a warning.
 
     For a service or a `polity run` command, NODE must be a standby, or the transfer is refused with status 2.
-    If polity cannot check this, for example because some nodes run an earlier version, it continues with a
-    warning.
+    If polity cannot check this, for example because NODE is not a voter, it continues with a warning.
 
     The command exits with status 0 if NODE now holds ROLE, and 4 if ROLE was vacant. It exits with status 3
     if --holder or --term does not match, NODE is drained, or ROLE is pinned; --force does not override a pin.

@@ -31,9 +31,6 @@ def reload_services(role: str | None, as_json: bool) -> int:
     new version first, and keeps running the old one if the test fails. On the active node, the cluster must
     have a quorum or the service must be pinned. `systemctl reload polity-service@NAME` does the same for one
     supervisor.
-
-    If you omit ROLE, a supervisor that is too old to reload itself is restarted, provided that it is a
-    standby.
     """
     with open_invocation("service reload", Options(as_json=as_json)) as invocation:
         invocation.interruption.abort_on_signal()
@@ -63,14 +60,5 @@ def answer_of(done: list[Reloaded]) -> Answer:
             {"outcome": "reloaded", "supervisors": rows},
             text or "no service supervisor is running on this node",
         )
-    error = StillWorking("; ".join(problems), hint=_hint_after(done))
+    error = StillWorking("; ".join(problems), hint="fix the problem, and run `polity service reload` again")
     return Answer({"outcome": "incomplete", "supervisors": rows}, text, error=error)
-
-
-def _hint_after(done: list[Reloaded]) -> str:
-    if any(reloaded.result is ReloadResult.TOO_OLD for reloaded in done):
-        return (
-            "nothing was stopped. When this node is a standby, for example during its next drain, run "
-            "`polity service reload` again"
-        )
-    return "fix the problem, and run `polity service reload` again"

@@ -21,8 +21,7 @@ _MAX_SERF_QUERIES = 2
 def should_list_once(wanted: int, reader: LedgerReader) -> bool:
     """Return whether a single reading of `wanted` roles should list them.
 
-    A few roles are always queried: voters of earlier versions cannot list the holders, and it takes seconds
-    to find that out.
+    A few roles are always queried, because a list costs more than a few queries.
     """
     limit = _ROLES_PER_QUERY * wanted
     return wanted > _FEW_ROLES and reader.read(

@@ -19,7 +19,6 @@ from polity_cli.core.consensus.survey import Head
 from polity_cli.core.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import ANSWER_S, Received
-from polity_cli.core.transport.slow_agent import wait_until_s
 from polity_cli.core.wire import codec, voter_list_codec
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline, monotonic
@@ -30,8 +29,6 @@ NOBODY_ANSWERED = "no voter of this cluster answered"
 _MAX_SENDS = 6
 _FEW_UNSETTLED = 2
 """Up to this many unsettled roles, a query for each role is as quick as waiting for more answers."""
-_OLD_VERSION_S = 3.0
-"""How long to wait for replies to a query that voters of earlier versions do not support."""
 
 
 def learn_voter_list(
@@ -135,28 +132,21 @@ def list_holders(
 
     With `after` and `until`, only the roles between these names in byte order are sure to be included.
 
-    Returns None if each role must be queried separately: too few voters have a version that lists registers,
-    or a register does not fit into an answer. Raises NoQuorum.
+    Returns None if each role must be queried separately, because a register does not fit into an answer.
+    Raises NoQuorum.
     """
     voters.start()
     voters.voter_list = voter_list
     tenures: dict[str, Tenure] = {}
     unsettled: list[str] = []
-    is_first_page = True
     while True:
-        try:
-            answers = _ask_quorum(
-                voters,
-                lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
-                m.RegisterList,
-                deadline,
-                "`polity roles --cached` shows this node's last known state",
-                may_be_unsupported=is_first_page,
-            )
-        except NoQuorum:
-            if is_first_page and deadline.left_s():
-                return None
-            raise
+        answers = _ask_quorum(
+            voters,
+            lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
+            m.RegisterList,
+            deadline,
+            "`polity roles --cached` shows this node's last known state",
+        )
         page = _merge_register_lists(voters, answers, deadline)
         if page is None:
             return None
@@ -166,7 +156,6 @@ def list_holders(
             voters.check_cluster_ids(voter_list.polity)
             return tenures, unsettled
         after = page.cut
-        is_first_page = False
 
 
 def list_active(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline) -> Listing | None:
@@ -179,7 +168,6 @@ def list_active(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadlin
         m.RegisterList,
         deadline,
         "try again",
-        may_be_unsupported=True,
     )
     if any(answer.more for answer in answers):
         return None
@@ -420,20 +408,14 @@ def _ask_quorum(
     kind: type[R],
     deadline: Deadline,
     advice: str,
-    *,
-    may_be_unsupported: bool = False,
 ) -> list[R]:
     """Return the answers of a quorum, in the newest epoch that one of its voters knows.
 
     `ask` builds the query from its first fields. Raises NoQuorum, with `advice` as the advice in its hint.
-    With `may_be_unsupported`, the voters get only _OLD_VERSION_S, in addition to any wait for a slow agent.
     """
     assert voters.voter_list is not None
     alive = voters.alive(voters.voter_list.voters)
     voters.allow_slow_agent(deadline)
-    if may_be_unsupported:
-        agent_wait_s = wait_until_s(0.0, deadline.left_s()) if voters.is_patient else 0.0
-        deadline = deadline.within(agent_wait_s + _OLD_VERSION_S)
     first = survey.start(
         ask,
         kind,

@@ -15,8 +15,8 @@ carried over before the joint epoch. Elections take twice as long in a joint epo
 left for that epoch.
 
 If a voter has promised a higher ballot for a role, probably to an election, that role is carried over alone,
-after the other roles. Voters of earlier versions do not reply to batches. So if a quorum stays silent, every
-remaining role is carried over alone.
+after the other roles. A voter that runs as a hook may be too slow for a whole batch. So if a quorum stays
+silent, every remaining role is carried over alone.
 """
 
 from functools import cache
@@ -43,7 +43,7 @@ Elections wait for a few milliseconds while a voter saves these registers.
 _PAUSE_SHARE = 0.25
 """After each batch, pause for this share of the batch's duration, so that elections find the agents idle."""
 ASKS = 5
-"""The number of unanswered requests after which the voters are assumed to be too old for batches."""
+"""The number of unanswered requests after which the voters are assumed to be too slow for batches."""
 
 _MAX_WAIT_FACTOR = 8
 _HEAD_BYTES = 64

@@ -45,8 +45,6 @@ What users can notice:
 - After the first membership change, the first election for an unused name takes two round trips.
 - With a horizon, new names start above its term. If two old coordinators left different horizons, the term
   shown for an unused name can fall until a change has merged them. No holder's term repeats.
-- Voters that predate horizons do not count for a last record that has a horizon, and refuse a ledger that has
-  one.
 """
 
 from collections.abc import Collection
@@ -148,7 +146,7 @@ class NextHorizon(NamedTuple):
         return self.ballot if voter_list.is_joint else ZERO
 
     def is_shown_by(self, state: State, voter_list: VoterList) -> bool:
-        """Return whether this voter's acceptance counts. Voters that predate horizons report none."""
+        """Return whether this voter's acceptance counts, which requires that it has stored the horizon."""
         return state.confirmed_ballot >= self.sent_in(voter_list)
 
     def needs_new_lists(self, voter_list: VoterList) -> bool:

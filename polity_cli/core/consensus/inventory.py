@@ -38,8 +38,8 @@ def read(
 
     `voter_list` is the joint record; `is_ahead` means that it is not proposed yet.
 
-    Voters of earlier versions can only send lists without ballots. Of such lists, only the old voters'
-    matter.
+    If the lists with ballots did not arrive in time, the coordinator asks for the shorter lists without them.
+    Of those, only the old voters' matter.
     """
     ballots = {voter: answer for voter, answer in answers.items() if isinstance(answer, BallotList)}
     if ballots:

@@ -208,7 +208,7 @@ class RunningLease(NamedTuple):
 
 
 class ListLeases(NamedTuple):
-    """Asks for all running leases that a voter knows. Voters of earlier versions do not answer."""
+    """Asks for all running leases that a voter knows."""
 
     attempt: bytes
     polity: bytes
@@ -216,7 +216,7 @@ class ListLeases(NamedTuple):
 
 
 class RenewMany(NamedTuple):
-    """A `Renew` for each of these leases. Voters of earlier versions do not answer."""
+    """A `Renew` for each of these leases."""
 
     attempt: bytes
     polity: bytes
@@ -239,11 +239,11 @@ class Beat(NamedTuple):
 MAX_LEASES_PER_HEARTBEAT = 500
 """The decoder refuses arrays of more than 512 short entries."""
 MAX_HEARTBEAT_LEASE_S = 60
-"""Longer leases are renewed on disk, because earlier versions apply a heartbeat lease to all roles."""
+"""Longer leases are renewed on disk, because they would extend the bound that all roles share."""
 
 
 class AskQueue(NamedTuple):
-    """Asks for the queue of the role's standbys. Voters of earlier versions do not answer."""
+    """Asks for the queue of the role's standbys."""
 
     attempt: bytes
     polity: bytes
@@ -251,7 +251,7 @@ class AskQueue(NamedTuple):
 
 
 class AskExcerpt(NamedTuple):
-    """Like `AskQueue`, for the waiter with this place in a long queue. Earlier versions do not answer."""
+    """Like `AskQueue`, for the waiter with this place in a long queue."""
 
     attempt: bytes
     polity: bytes

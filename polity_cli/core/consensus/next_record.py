@@ -117,7 +117,7 @@ def on_holding(
     if not change.voter_list.is_joint:
         change = change.with_proposal(is_sent=True)
     elif change.inherited.exists:
-        # Late replies to the prepare must not count: a voter may have stored the horizon before its upgrade,
-        # and checks the horizon only when it handles an accept.
+        # Late replies to the prepare must not count: a voter checks the horizon only when it handles
+        # an accept.
         change = change.with_asking(attempt=rng.id())
     return enter(change, Phase.ACCEPT, now_s, codec)

@@ -18,8 +18,8 @@
              (`carry_over.py`), unless the role is settled (`inventory.py`); forgotten roles too
     SURVEY   if commands may still run on leases (`roles/run/handover.py`): collects the running leases from a
              quorum of the old voters (`lease_list.py`)
-    LEASE    records those leases with both quorums. If voters of earlier versions stay silent in SURVEY or
-             here, it records for all roles the longest time that LIST has found
+    LEASE    records those leases with both quorums. If too few voters answer in time, in SURVEY or here,
+             it records for all roles the longest time that LIST has found
     YIELD    another node is changing the membership: backs off for a random time, then PREPAREs
              (or LISTs again, for the sake of an old horizon: `horizon.py`)
     DONE     has an outcome
@@ -196,7 +196,7 @@ def wake(
         step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
     if asks >= LIST_ASKS and change.voter_list.is_quorum(change.alive):
-        # Too few voters understand the message, because the others run an earlier version.
+        # Busy hooks or a lossy network may still manage the smaller messages.
         if change.phase is Phase.LIST and change.message_bytes:
             return _list(change._replace(message_bytes=0), now_s, rng, codec)
         if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):

@@ -42,8 +42,7 @@ def error_of_change(outcome: ReconfigurationOutcome, *, in_doubt: bool) -> Polit
             return OutcomeUnknown(
                 f"the change to the voter list is not complete{silent}",
                 hint="run `polity voters sync` on any node to complete it. Until then, every election "
-                "needs a quorum of both the old and the new voters. If it fails although the voters "
-                "are reachable, upgrade polity on all nodes",
+                "needs a quorum of both the old and the new voters",
             )
     return change_in_doubt(silent)
 

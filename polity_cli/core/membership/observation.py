@@ -155,8 +155,6 @@ def _with_reports(session: Session, facts: VoterFacts, deadline: Deadline) -> Vo
         unreported=frozenset(candidates).difference(reports),
         leaving=facts.leaving | {node for node, report in reports.items() if report.is_leaving},
         on_probation=facts.on_probation.union(*(report.on_probation for report in reports.values())),
-        has_older_agent=not all(report.keeps_probations for report in reports.values()),
-        may_trim=facts.may_trim and all(report.keeps_spares for report in reports.values()),
     )
 
 

@@ -78,7 +78,7 @@ class VoterFacts(NamedTuple):
     rebooting: frozenset[str] = frozenset()
     """The drained voters with the reason ROLLING_REBOOT."""
     may_trim: bool = False
-    """Whether the list comes from an automatic bootstrap, and no older agent would undo a removal."""
+    """Whether the list comes from an automatic bootstrap."""
     may_shrink_to_one: bool = False
     """Whether `polity leave` has stopped waiting for a spare."""
     positions: Mapping[str, NodePosition] = {}
@@ -92,8 +92,6 @@ class VoterFacts(NamedTuple):
     """The voters that this node cannot reach, but another voter can."""
     on_probation: frozenset[str] = frozenset()
     """The nodes that were replaced for being unable to vote, and have not worked for PROBATION_S since."""
-    has_older_agent: bool = False
-    """Whether an agent ignores probations, and so returns a vote to its zone as soon as the node responds."""
 
 
 def next_change(facts: VoterFacts, settings: ReconcileSettings) -> VoterChange | None:
@@ -219,13 +217,8 @@ def _unable_voters(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:
     if "strike_failed_after_s" in settings.explicit:  # a live voter must not go sooner than a failed one
         grace_s = max(grace_s, settings.strike_failed_after_s or inf)
     suspects = nodes_of(facts.voters) & facts.replaceable & facts.unable.keys()
-    result = []
-    for node in sorted(suspects.difference(facts.drained, facts.absent, facts.responding, facts.heard)):
-        # An older agent has already undone one swap, and would undo the next at the node's next recovery.
-        is_contested = facts.has_older_agent and node in facts.on_probation
-        if facts.unable[node] >= (max(grace_s, PROBATION_S) if is_contested else grace_s):
-            result.append(node)
-    return result
+    silent = suspects.difference(facts.drained, facts.absent, facts.responding, facts.heard)
+    return sorted(node for node in silent if facts.unable[node] >= grace_s)
 
 
 def _expired_permanent(facts: VoterFacts, settings: ReconcileSettings) -> list[str]:

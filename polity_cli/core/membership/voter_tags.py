@@ -179,7 +179,7 @@ class VoterTags:
             return entered_record(ledger)
 
     def _may_be_configured(self) -> bool:
-        """Return False only if the voter tag was certainly set at run time, as an older agent does."""
+        """Return False only if the voter tag was certainly set at run time, and not in Serf's files."""
         config = read_serf_config(self._settings.rpc_addr)
         is_known = bool(config.command) and not config.unreadable and not config.text("tags_file")
         return not is_known or self._settings.namespace in config.tags()

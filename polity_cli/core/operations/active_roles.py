@@ -8,7 +8,6 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import uses
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import is_lock, lock_of
-from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 
 
@@ -28,10 +27,7 @@ class ActiveRoleReader:
 
     def _read_short_list(self, session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
         voter_list = session.voter_list(deadline=deadline)
-        try:
-            listed = queries.list_active(session.voters, voter_list, deadline=deadline)
-        except NoQuorum:
-            return None  # The voters may be too old to list registers, which `holders` copes with.
+        listed = queries.list_active(session.voters, voter_list, deadline=deadline)
         session.records.follow(voter_list)
         if listed is None:
             self._needs_full_lists = True

@@ -70,7 +70,7 @@ def change_voter_list(
         if change.proposal.record is not None:
             voters.recipients.update(entry.node for entry in change.proposal.record.voters)
         change = change._replace(pace=voters.pace())
-        # A size of 0 must stay: it means that some voters do not support messages about several roles.
+        # A size of 0 must stay: it means that messages about several roles have gone unanswered.
         return change._replace(message_bytes=voters.network.message_bytes) if change.message_bytes else change
 
     outcome = voters.drive(

@@ -21,7 +21,7 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     """Return the queue of a role, by the name that the voters know.
 
     If this node's ledger cannot tell, its voter is asked, or else all voters. Returns None if none of them
-    answers; voters of earlier versions never do. Raises SerfError, LedgerError.
+    answers. Raises SerfError, LedgerError.
     """
     if queue := _read_as_voter(session, lambda ledger: ledger.queue(role), deadline):
         return queue
@@ -83,8 +83,7 @@ def _should_give_up(session: Session, max_sends: int, sends: int) -> bool:
 def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> bool | None:
     """Return whether any voter lists `node` in the role's queue.
 
-    Returns None in place of False unless a quorum and that node's voter answer. Voters of earlier versions
-    never do.
+    Returns None in place of False unless a quorum and that node's voter answer.
     """
     voter_list = session.voter_list(deadline=deadline)
     own = next((entry.voter for entry in voter_list.voters if entry.node == node), None)

@@ -15,13 +15,13 @@ from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import native_poll
 
 NOTICE = 0
-"""The request number reserved for the agent's notices. Older versions ignore them."""
+"""The request number reserved for the agent's notices."""
 ABSENT = pack([NOTICE])
-"""Marks a notice about a node whose agent is not running. Older versions only stop waiting for that node."""
+"""Marks a notice about a node whose agent is not running."""
 HEARTBEAT_S = 0.06
 """How often the agent sends a heartbeat to a waiting process."""
 QUERY_AFTER_S = 0.25
-"""A holder waits this long for a silent agent, which may hang, or be too old to send heartbeats."""
+"""A holder waits this long for a silent agent, which may hang."""
 _SEND_TIMEOUT_S = 1.0
 """The agent is considered hung if it does not read a full socket for this long."""
 _PROOF_TIMEOUT_S = 2.0
@@ -46,7 +46,6 @@ class AgentLink:
     def __init__(self, agent: AgentAddress | str, *, is_optional: bool = False) -> None:
         self._address = AgentAddress(agent) if isinstance(agent, str) else agent
         self._number = 0
-        self._announcement_link: AgentLink | None = None
         self._handshake: Handshake | None = None
         self.is_open = False
         self.awaited_until_s = -inf
@@ -117,8 +116,6 @@ class AgentLink:
         if self.is_open:
             self.is_open = False
             self._socket.close()
-        if self._announcement_link is not None:
-            self._announcement_link.close()
 
     def hang_up(self) -> None:
         """Close the connection, and interrupt any other thread's `wait`, which would keep it open."""
@@ -134,25 +131,9 @@ class AgentLink:
         which its answers carry.
         """
         self._number = self._number % (2**32 - 1) + 1
-        message = frame(self._number, pack([nodes, data]))
-        link = self._link_for_announcements() if nodes is None else self
-        if link.is_open:
-            link._send(message)
+        if self.is_open:
+            self._send(frame(self._number, pack([nodes, data])))
         return self._number
-
-    def _link_for_announcements(self) -> "AgentLink":
-        """Return a second connection if it can send immediately, and otherwise this one.
-
-        An agent of 0.6.0 stops reading from a connection that is closed while answers are still arriving.
-        """
-        link = self._announcement_link
-        if link is None or not link.is_open:
-            link = self._announcement_link = AgentLink(self._address, is_optional=True)
-        link.await_proof()
-        link._finish_handshake()
-        # Nothing reads from that connection later, so a message that waited for the proof would be lost.
-        can_send = link.is_open and (link._handshake is None or link._handshake.is_trusted)
-        return link if can_send else self
 
     def _send(self, message: bytes) -> None:
         self._finish_handshake()

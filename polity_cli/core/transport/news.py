@@ -27,14 +27,14 @@ from polity_cli.system.stop import Stop, Wakeup
 
 SUBSCRIBE = b"news of "
 _CANCEL = SUBSCRIBE + b"no more "
-"""Cancels a subscription. Older agents mistake it for a new one, so a reply identifies such an agent."""
+"""Cancels the subscription whose request number follows. The agent does not reply."""
 _ALL_ROLES = b"*" * KEY_LENGTH
-"""The key of a subscription to all announcements. Older agents confirm it, and then send nothing."""
+"""The key of a subscription to all announcements."""
 ANY_ROLE = ""
 """Stands for all roles in an `AnnouncementSubscription`."""
 _NOTIFICATION_PREFIX = b"!"
 _WITH_TENURE = "+"
-"""A suffix on a waiter's rank that requests the tenure in notifications. Older waiters cannot parse that."""
+"""A suffix on a waiter's rank. Only an agent of 0.11.0 reads it, and omits the tenure without it."""
 _MAX_SUBSCRIPTIONS_PER_CONNECTION = 4096
 """The limit per connection."""
 _RETRY_S = 1.0, 10.0
@@ -106,11 +106,7 @@ class Subscribers:
         first = min(filter(None, ranks.values()), default=b"")
         for reply, rank in list(ranks.items()):
             if rank in (b"", first):
-                reply(
-                    _NOTIFICATION_PREFIX + tenure
-                    if rank.endswith(_WITH_TENURE.encode())
-                    else _NOTIFICATION_PREFIX
-                )
+                reply(_NOTIFICATION_PREFIX + tenure if rank else _NOTIFICATION_PREFIX)
 
 
 class Subscription:
@@ -175,7 +171,6 @@ class News:
         self._failures = 0
         self._subscriptions: set[Subscription] = set()
         self._requests: dict[int, tuple[Subscription, str]] = {}
-        self._last_cancel = -1
         self._waiting: set[Subscription] = set()
         self._reader: Subscription | None = None
 
@@ -202,7 +197,7 @@ class News:
             self._link.close_if_broken()  # a send that waits under this lock would delay all holders
         for number in numbers:
             if self._requests.pop(number, None) and self._link is not None and self._subscriptions:
-                self._last_cancel = self._link.ask(_CANCEL + b"%d" % number, [self._node])
+                self._link.ask(_CANCEL + b"%d" % number, [self._node])
         if self._link is not None and not (self._subscriptions and self._link.is_open):
             self._disconnect()
 
@@ -303,10 +298,7 @@ class News:
             os.eventfd_read(self._event_fd)
 
     def _handle_reply(self, number: int, answer: bytes | None) -> None:
-        if number == self._last_cancel:  # an older agent, which cancels only on disconnect
-            self._disconnect()
-            self._retry_at_s = 0.0
-        elif number in self._requests and answer and answer.startswith(_NOTIFICATION_PREFIX):
+        if number in self._requests and answer and answer.startswith(_NOTIFICATION_PREFIX):
             subscription, role = self._requests[number]
             subscription.hear(role, answer)
             self._wake(subscription)
@@ -314,7 +306,7 @@ class News:
     def _disconnect(self) -> None:
         assert self._link is not None
         self._link.close()
-        self._link, self._requests, self._last_cancel = None, {}, -1
+        self._link, self._requests = None, {}
         if not self._subscriptions:
             self._retry_at_s = 0.0
         for subscription in self._subscriptions:

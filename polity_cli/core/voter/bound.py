@@ -3,11 +3,11 @@
 It uses two special kinds of row in the lease table.
 
 A *note* says that the agent may be renewing a particular lease. Other processes treat that lease as if it had
-just been renewed. A note is stored as an expired row, so older versions ignore it.
+just been renewed. A note is stored as an expired row.
 
 The *bound* is a time by which all noted leases will have expired. It is stored as the lease of VOTER_LIST,
-which older versions include in every reply. This version separates the bound from the real lease of
-VOTER_LIST.
+and separated from the real lease of VOTER_LIST when it is read. Ledgers contain both kinds of row, so their
+encoding must not change.
 
 The bound's term is lower than that of any real lease, so the lease from a voter change replaces it and cannot
 be hidden by it. This may shorten the bound, which is safe: the change's message covers all commands from
@@ -59,7 +59,7 @@ class _VoterListLease(NamedTuple):
     """The row of VOTER_LIST, decoded. Only this type knows how a bound is stored.
 
     A bound has _BOUND_TERM as its term. In place of a node, it has the milliseconds that it adds to the real
-    lease. That number stays true when any version ages the row, or resumes it after a reboot.
+    lease. That number stays true when the row is aged, or resumed after a reboot.
     """
 
     total_ms: int
@@ -104,7 +104,7 @@ def notes(rows: Leases) -> Iterator[RunningLease]:
 
 
 def left_ms(rows: Leases) -> int:
-    """Return how long any command may still run, as earlier versions report it.
+    """Return how long any command may still run, including the bound.
 
     A real lease of VOTER_LIST also serves as a bound.
     """

@@ -40,10 +40,7 @@ from polity_cli.system.stop import Stop
 STALL_S = 35
 """How long a disk may hang without affecting holders. Linux resets a hung disk after 30 s."""
 _AHEAD_S = STALL_S + 25
-"""How far ahead the bound is set, so that a node with services commits once every 25 s.
-
-Earlier versions may delay a failover by this much.
-"""
+"""How far ahead the bound is set, so that a node with services commits once every 25 s."""
 _TICK_S = 1.0
 """How soon the agent notices a role that was released, and tries again after a failure."""
 

@@ -30,15 +30,6 @@ class DiskMatch(StrEnum):
     NOT_NAMED = "not_named"
 
 
-def disk_match(node: str, work: WorkReport) -> str:
-    """Return the `DiskMatch` that a node reports. Version 0.3.0 shows a mismatch only in its message."""
-    if work.mirror_disk_match:
-        return work.mirror_disk_match
-    if work.only_copy_on != node:
-        return DiskMatch.NOT_NAMED
-    return DiskMatch.UNCONFIRMED if "on a former disk" in work.mirror_obstacle else DiskMatch.CONFIRMED
-
-
 def has_mirror(work: WorkReport) -> bool:
     """Return whether the service has a DRBD mirror whose state a running supervisor reports."""
     return bool(work.mirror) and work.fence == Fence.DISK and work.is_running

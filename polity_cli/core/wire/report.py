@@ -149,9 +149,9 @@ class WorkReport(NamedTuple):
     mirror_out_of_sync_kib: int = 0
     """How much data differs between two copies that are both up to date, as `drbdadm verify` has found."""
     mirror_disk_match: str = ""
-    """Whether the attached disk is the one with the only current copy. Read it with `mirrors.disk_match`."""
+    """Whether the attached disk is the one with the only current copy. See `mirrors.DiskMatch`."""
     options: tuple[str, ...] = ()
-    """The options that `add` stored, as encoded by `described`. Earlier versions do not report them."""
+    """The options that `add` stored, as encoded by `described`."""
     line: str = ""
     zone: str = ""
     scheduled_at: int = 0
@@ -176,7 +176,7 @@ class WorkReport(NamedTuple):
     is_down: bool = False
     """Whether a resource is down under a pin or during a `--with` job, and nothing is starting.
 
-    With this or `without_mount`, the phase is STARTING, which readers of earlier versions know.
+    With this or `without_mount`, the phase is STARTING.
     """
     left_stopped: tuple[str, ...] = ()
     """After an unpin: the services that the supervisor does not start while a `--with` job is running."""
@@ -212,11 +212,9 @@ class WorkReport(NamedTuple):
     lost_quorums: tuple[str, ...] = ()
     """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
     can_reload: bool = False
-    """Whether the supervisor can replace itself while the service runs. Only those support pins."""
     can_pin_disk: bool = False
-    """Whether the supervisor supports `roles/run/disk_pins.py`. Any other would start the service."""
     can_block_starts: bool = False
-    """Whether the supervisor supports `polity pin --no-start`."""
+    """Supervisors set these three only for 0.11.0, whose `polity pin` refuses to work without them."""
     blocks_starts: bool = False
     """Whether such a pin is in effect on the node."""
     started_by: tuple[str, ...] = ()
@@ -277,30 +275,28 @@ class NodeReport(NamedTuple):
     notify_error: str = ""
     """Why the agent cannot deliver notifications."""
     work: tuple[WorkReport, ...] = ()
-    can_reload: bool = False
-    """Whether the agent is of a version whose supervisors can replace themselves."""
     shutdown: str = ""
     """A `ShutdownStage`."""
     reloaded_at: float = 0.0
     """When the agent began its latest successful reload; 0 if it has had none."""
     serf_down_s: float = 0.0
-    """How long the agent has been unable to reach its Serf agent; 0 if it can, and up to version 0.4.0."""
+    """How long the agent has been unable to reach its Serf agent; 0 if it can."""
     keeps_spares: bool = False
-    """Whether the agent knows about spares. An older one adds every tagged node to the voter list."""
+    """Agents set this only for 0.11.0, which trims no voter list without it."""
     is_leaving: bool = False
     """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
     replaceable_voters: tuple[str, ...] = ()
     """The replaceable voters, for nodes that joined after one had died and so never saw its tags."""
     delays_shutdown: bool = False
-    """Whether the agent would delay a shutdown while its vote is needed. Version 0.4.0 does not report it."""
+    """Whether the agent would delay a shutdown while its vote is needed. That takes systemd and root."""
     keeps_probations: bool = False
-    """Whether the agent replaces voters that are unable to vote. Version 0.6.0 does not."""
+    """Agents set this only for 0.11.0, which is slower to replace a voter without it."""
     on_probation: tuple[str, ...] = ()
     """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
     suspended: tuple[str, ...] = ()
-    """The seats whose commands are suspended on a terminal. Version 0.8.0 does not report them."""
+    """The seats whose commands are suspended on a terminal."""
     http_error: str = ""
-    """Why the agent does not listen at the address in [http]. Version 0.10.0 does not report it."""
+    """Why the agent does not listen at the address in [http]."""
 
     @property
     def disk_fault(self) -> str:

@@ -227,7 +227,6 @@ class ReportStore:
         return self._inspection._replace(
             version=__version__,
             delays_shutdown=self.delays_shutdown,
-            can_reload=True,
             shutdown=self._shutdown,
             reloaded_at=self.reloaded_at,
             serf_down_s=max(0.0, now_s - self._serf_down_since_s),

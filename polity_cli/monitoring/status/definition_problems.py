@@ -1,7 +1,6 @@
 """Warns when a service or job is configured differently on different nodes.
 
-Only the settings that a node reports are compared, so an older version causes no false warning. The commands
-of `polity run` are not compared, because they may differ on purpose, for example in a host name.
+The commands of `polity run` are not compared, because they may differ on purpose, for example in a host name.
 """
 
 from collections.abc import Mapping, Sequence
@@ -38,7 +37,7 @@ def _differences(facts: RoleFacts) -> list[str]:
     services = [report for report in facts.reported if report.work.kind == Kind.SERVICE]
     running = [report for report in services if report.work.is_running]
     jobs = [report for report in facts.reported if report.work.origin == Origin.TIMER]
-    values = _basic_settings(running, jobs)
+    values = _basic_settings(running)
     for name, by_node in _option_labels([*running, *jobs]).items():
         if not _values_differ(values.get(name, {})):
             values[name] = by_node
@@ -51,10 +50,10 @@ def _values_differ(by_node: Mapping[str, str]) -> bool:
     return len(set(by_node.values())) > 1
 
 
-def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> dict[str, dict[str, str]]:
+def _basic_settings(services: Sequence[Reported]) -> dict[str, dict[str, str]]:
     """Return the settings that can be compared without `options`, by name and node.
 
-    Earlier versions of polity report no `options`. They also lack --prefer and --with, which count as unset.
+    `polity run` reports no `options`, and those of a managed service show its resources only as a hash.
     """
     managed_services = [report for report in services if report.work.origin == Origin.TIE]
     return {
@@ -65,7 +64,6 @@ def _basic_settings(services: Sequence[Reported], jobs: Sequence[Reported]) -> d
         "--prefer": {
             report.node: as_seen(report.work.prefer).lower() or _UNSET for report in managed_services
         },
-        "--with": {report.node: report.work.with_service or _UNSET for report in jobs},
     }
 
 

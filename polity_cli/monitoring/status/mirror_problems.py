@@ -6,7 +6,7 @@ In this module a `replica` is the report from one of the two DRBD nodes.
 from collections.abc import Sequence
 
 from polity_cli.core.consensus.shell import shell_word
-from polity_cli.core.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror, out_of_sync_warning
+from polity_cli.core.wire.mirrors import DiskMatch, MirrorState, has_mirror, out_of_sync_warning
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import (
     Level,
@@ -106,7 +106,7 @@ def _unconfirmed_node(replicas: Sequence[Reported]) -> str:
     """Return the node that should have the only current copy but has another disk attached, or ""."""
     for node, work, *_ in replicas:
         has_disk = work.mirror_state not in (MirrorState.DOWN, MirrorState.DISKLESS)
-        if has_disk and disk_match(node, work) == DiskMatch.UNCONFIRMED:
+        if has_disk and work.mirror_disk_match == DiskMatch.UNCONFIRMED:
             return node
     return ""
 

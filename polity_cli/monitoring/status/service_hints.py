@@ -30,12 +30,9 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
     can_pin_disk = len(facts.seats) == 1 and facts.seats[0].pin is None
     if can_pin_disk and any(_may_be_damaged_data(report.work, reason) for report in facts.reported):
         # The hint pauses first, because a pin alone would leave a server running between two failures.
-        subcommand = (
-            "pin --no-start" if all(report.work.can_block_starts for report in facts.reported) else "pin"
-        )
         hint += (
             ". To repair its data, if that is the cause, "
-            f"`polity pause {quoted} && polity {subcommand} {quoted}` "
+            f"`polity pause {quoted} && polity pin --no-start {quoted}` "
             "stops the service and mounts its disk"
         )
     return hint

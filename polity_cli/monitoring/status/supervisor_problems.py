@@ -103,12 +103,9 @@ def _outdated_supervisor(node: str, work: WorkReport, report: NodeReport) -> Ite
     if work.reload_error:
         why = f"could not be reloaded: {work.reload_error}"
         hint = f"fix the error, and then {hint}"
-    elif work.can_reload and work.version != report.version:
+    elif work.version and work.version != report.version:
         why = f"is running version {work.version}, but `polity agent` is running {report.version}"
         hint = f"run `polity upgrade` on {node}"
-    elif report.can_reload and not work.can_reload:
-        why = "is too old to support reloads, configuration checks and pins"
-        hint += " while that node is a standby, for example after draining it"
     else:
         return
     text = f"the supervisor of {work.role} on {node} {why}"

@@ -35,8 +35,7 @@ _RETRY_S = 30.0
 _LOCK_TIMEOUT_S = 0.3
 """How long to wait for the lock, which other processes take briefly when they read the file."""
 _REMOVE_UNUSED_AFTER_S = 5.0
-"""An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
-removal, but only within `_LOCK_TIMEOUT_S`."""
+"""An empty file is removed after this time, so that a busy lock does not create its file for each run."""
 MAX_PROCESS_SOCKETS = 16
 """They only help to detect deadlocks, and a program with hundreds of locks needs its descriptors."""
 _process_sockets: set[int | None] = set()
@@ -66,7 +65,7 @@ class RunInvocation(NamedTuple):
     start_tick: int = 0
     """A time just before the command started, in clock ticks since the boot."""
     pid_scope: str = ""
-    """Names the boot and the PID namespace to which both numbers apply. Empty in version 0.9.0."""
+    """Names the boot and the PID namespace to which both numbers apply. Empty if that is unknown."""
 
 
 class RunRecord(NamedTuple):
@@ -90,7 +89,7 @@ class RunRecord(NamedTuple):
     is_on_terminal: bool = False
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
-    """None without a terminal, and up to version 0.8.0."""
+    """None without a terminal."""
     must_finish: bool = False
     """Whether the work is known to be a lock (`use.py`). Version 0.9.0 does not record this."""
 
@@ -214,9 +213,8 @@ class RunLock:
 
     def _save(self, record: RunRecord, *, is_durable: bool) -> None:
         fields: dict[str, object] = {"role": record.role, "term": record.term}
-        # Hide the term, or older versions would assume that the run belongs to the file's owner.
         if record.is_lent:
-            fields |= {"term": 0, "lent": record.term}
+            fields["lent"] = record.term
         if record.is_block:
             fields["block"] = record.free_in.hex()
         if record.is_tried:

@@ -41,7 +41,7 @@ FIRST_LEASE_S = 15.0
 It allows a winner to wait twice at the local gate (`core/operations/gate.py`), and then for busy hooks.
 """
 _UNMARKED_FIRST_LEASE_S = 5.0
-"""The same wait for a holder without the mark. It is never replaced, but may be an older version's run."""
+"""The same wait for a holder without the mark. It is never replaced, but may be a run with --keep."""
 
 
 class LeaseVerdict(Enum):

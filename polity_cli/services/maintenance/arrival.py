@@ -6,7 +6,7 @@ example because it votes through a hook, keeping its lease for the same period i
 
 from collections.abc import Collection
 from contextlib import suppress
-from itertools import pairwise, zip_longest
+from itertools import pairwise
 from math import inf
 
 from polity_cli.core.client.session import Session
@@ -21,7 +21,7 @@ from polity_cli.monitoring.view.policy import Operation, ruling
 from polity_cli.monitoring.view.progress import ProgressState, ServiceProgress, progress, progress_of_report
 from polity_cli.monitoring.view.reader import Depth, read_view
 from polity_cli.monitoring.view.view import View
-from polity_cli.roles.run.reasons import LEFT_HELD, ending_of, is_requested_move
+from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.takeover import FIRST_LEASE_S
 from polity_cli.services.maintenance.move import move_service
 from polity_cli.services.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
@@ -168,8 +168,8 @@ class TargetStartup:
         log = session.tenures(self.seat, current=tenure, deadline=operation_deadline())
         failed_starts = [
             (run.holder, end.reason)
-            for (end, run), before in zip_longest(pairwise(log), log[2:])
-            if run.holder and run.term > self.after_term and _is_failed_start(before, run, end)
+            for end, run in pairwise(log)
+            if run.holder and run.term > self.after_term and _is_failed_start(end)
         ]
         causes = {node: self._reported_failure(session, node) for node in dict(failed_starts)}
         return [(node, causes[node] or reason) for node, reason in failed_starts]
@@ -180,10 +180,8 @@ class TargetStartup:
         return max((work.failure for work in view.work(self.seat).get(node, ())), default="")
 
 
-def _is_failed_start(before: HistoryEntry | None, run: HistoryEntry, end: HistoryEntry) -> bool:
-    """Return whether the term `run` ended in a failure. A manual recall or another drain is not one."""
-    if end.reason == LEFT_HELD and is_requested_move(run, before):
-        return False  # after a boot, version 0.9.0 releases a moved role before it has started anything
+def _is_failed_start(end: HistoryEntry) -> bool:
+    """Return whether `end` records a failure. A manual recall or another drain is not one."""
     return not ending_of(end.reason).is_withdrawn
 
 

@@ -102,14 +102,13 @@ def check_standbys_use_work_lock(case: Case) -> None:
     """Raise StillWorking if another node might start the service without its lock, as `polity run` does."""
     view, seat, _ = case
     contenders = set(view.alive) - {case.lock.holder}
-    if view.role_of(seat) in view.queues:  # voters of early versions have no queues
+    if view.role_of(seat) in view.queues:  # the queue is missing if the voters were too slow
         contenders &= {case.role.holder, *view.places(seat)}
     origins = {node: {work.origin for work in runs} for node, runs in view.work(seat).items()}
     if unsafe := sorted(node for node in contenders if origins.get(node) != {Origin.TIE}):
         raise StillWorking(
             f"{seat} cannot be pinned: {', '.join(unsafe)} might ignore the pin and start it",
-            hint="on every standby, upgrade polity, start `polity agent`, and set the service up with "
-            "`polity service add`",
+            hint="on every standby, start `polity agent`, and set the service up with `polity service add`",
         )
 
 
@@ -127,8 +126,6 @@ def obstacle_to_pin(case: Case, on: str | None) -> Obstacle | None:
             f"{node} has not reported the state of {seat}",
             hint="`polity agent` must be running on the node that holds the role",
         )
-    if not case.holder_report.can_reload:
-        raise _old_version_error(seat, node)
     service_progress = case.progress
     if (
         case.role.holder != node
@@ -169,13 +166,6 @@ def is_for_repair(case: Case, on: str | None) -> bool:
     return disk_pins.is_disk_pin(case.lock) or not case.progress.is_up or keeps_failing(case)
 
 
-def _old_version_error(seat: str, node: str) -> StillWorking:
-    return StillWorking(
-        f"{seat} cannot be pinned: its supervisor on {node} is running an older version",
-        hint=f"upgrade polity on {node}, and then run `polity service reload` there",
-    )
-
-
 # A service that is down
 
 
@@ -196,8 +186,6 @@ def _disk_pin_error(case: Case, node: str) -> StillWorking | None:
     if work is None:
         why = "that node does not report the service"
         hint = "choose a node that is up, runs `polity agent`, and was set up with `polity service add`"
-    elif not work.can_pin_disk:
-        return _old_version_error(case.seat, node)
     elif work.phase == Phase.STOPPED:
         why = "the service was stopped manually there, so that node is not a standby"
         hint = (
@@ -246,7 +234,7 @@ def running_service(case: Case) -> str:
     work = case.holder_report
     if work.running_service:
         return work.running_service
-    # Supervisors of earlier versions report only whether all units are up.
+    # A supervisor reports `running_service` only once it has applied the pin.
     last = work.members[-1] if work.members else ""
     return last if case.progress.is_up and last.endswith(".service") else ""
 
@@ -288,10 +276,7 @@ def obstacle_to_disk(case: Case) -> Obstacle | None:
 
 def still_down_warning(case: Case) -> str:
     """Return a warning if an unpinned service stays stopped for a `--with` job, or an empty string."""
-    work = case.holder_report
-    units = work.left_stopped
-    if not units and work.is_down:  # supervisors of version 0.4.0 do not list the units
-        units = tuple(name for name in work.members if name.endswith(".service"))
+    units = case.holder_report.left_stopped
     if not units:
         return ""
     node = case.lock.holder
@@ -310,18 +295,6 @@ def check_can_block_starts(case: Case) -> None:
             "with --max)",
             hint=f"to stop it on all nodes, run `polity pause {shell_word(split_seat(case.seat)[0])}`",
         )
-    # Standbys count too: `polity service unblock` of an earlier version would not restore the pause.
-    if outdated := _nodes_without_no_start(case):
-        raise StillWorking(
-            f"{case.seat} cannot be pinned with --no-start: polity is too old on {', '.join(outdated)}",
-            hint="upgrade polity there, or pin without --no-start and use `systemctl stop` on any timer or "
-            "other unit that could start the service; `systemctl list-dependencies --reverse UNIT` "
-            "shows what depends on its units",
-        )
-
-
-def _nodes_without_no_start(case: Case) -> list[str]:
-    return sorted(node for node, work in case.supervisors.items() if not work.can_block_starts)
 
 
 def no_start_while_running_error(case: Case) -> StillWorking:
@@ -345,9 +318,8 @@ def _pin_command(seat: str) -> str:
 
 def _repair_hint(case: Case, node: str) -> str:
     role, _ = split_seat(case.seat)
-    subcommand = "pin" if _nodes_without_no_start(case) else "pin --no-start"
     quoted = shell_word(role)
-    return f"polity pause {quoted} && polity {subcommand} {shell_option('--on', node)} {quoted}"
+    return f"polity pause {quoted} && polity pin --no-start {shell_option('--on', node)} {quoted}"
 
 
 def unpin_command(seat: str) -> str:

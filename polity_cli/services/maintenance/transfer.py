@@ -137,7 +137,7 @@ class Transfer:
         try:
             use_view = read_use_view(session, seat, tenure, deadline.within(deadline.left_s() / 2))
             is_service = use_view.is_service(seat)
-        except NoQuorum:  # Voters of early releases cannot list the use records.
+        except NoQuorum:  # Slow voters may not list the use records in half of the time.
             if request.until_up:
                 raise
             is_service = False

@@ -1,22 +1,15 @@
 """Reads what a transfer needs to know about its target.
 
-Standbys of older versions do not join the queue. A node's absence from the queue therefore proves nothing,
-unless both its voter and the role's recent holders run a current version.
+A node's absence from the queue shows that it is no standby only if a quorum and its own voter confirm that.
 """
 
-from collections.abc import Sequence
-from itertools import zip_longest
-
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.history import HistoryEntry
-from polity_cli.core.consensus.tenure import LEASED, PAUSED
 from polity_cli.core.operations.reports import NOW_S
 from polity_cli.core.operations.waiters import is_queued
 from polity_cli.errors import NoQuorum
 from polity_cli.monitoring.view.queues import read_queue_view
 from polity_cli.monitoring.view.reader import read_view
 from polity_cli.monitoring.view.view import View
-from polity_cli.roles.run.reasons import is_requested_move
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.waits import waiting_for
 
@@ -25,10 +18,7 @@ STANDBY_WAIT_S = 3.0
 _POLL_S = 0.25
 """The interval between polls, each of which may query all voters."""
 _QUERY_TIMEOUT_S = 2.0
-"""The query timeout, which is long enough for a hook.
-
-Voters of earlier versions never respond, and so delay the transfer by this much.
-"""
+"""The query timeout, which is long enough for a hook."""
 
 
 def read_target(session: Session, seat: str, node: str, deadline: Deadline, *, wait_s: float) -> View:
@@ -58,24 +48,6 @@ def may_be_unqueued_standby(session: Session, view: View, seat: str, node: str, 
             if is_queued(session, name, node, deadline.within(_QUERY_TIMEOUT_S)) is not False:
                 return True
         # `older_s` shows that a voter change had no room for all leases, and it drops queue entries first.
-        if any(lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
-            return True
-        log = session.tenures(seat, current=view.tenure(seat), deadline=deadline)
+        return any(lease.older_s for lease in session.leases.latest(seat, deadline=deadline))
     except NoQuorum:
         return True
-    return _may_have_old_version_run(log, node)
-
-
-def _may_have_old_version_run(log: Sequence[HistoryEntry], node: str) -> bool:
-    """Return whether an earlier version may have held the role since a run on `node` last held it."""
-    for entry, before in zip_longest(log, log[1:]):
-        assert entry is not None
-        if entry.claim.startswith(LEASED):
-            if entry.holder == node and not is_requested_move(entry, before):
-                return False  # the run on `node` marked this claim itself, so it is a current version
-        elif entry.holder not in (None, PAUSED) and not entry.is_rescued:
-            # Earlier versions do not mark claims as LEASED. A move is no evidence, as no run made its claim.
-            is_moved = entry.is_transfer and (before is None or before.holder != entry.holder)
-            if not is_moved:
-                return True
-    return False

@@ -81,8 +81,7 @@ def _nodes_that_stay(inheritance: Inheritance) -> Iterator[PendingStep]:
         yield PendingStep(PendingKind.BUSY_NODE, text, node, wait_s=inheritance.leased_s)
     for node in inheritance.left_out:
         text = (
-            f"{node} did not take part. If it uses polity-hook or an older `polity agent`, run `{_DISSOLVE}` "
-            "there."
+            f"{node} did not take part. If it uses polity-hook, or does not follow, run `{_DISSOLVE}` there."
         )
         yield PendingStep(PendingKind.LEFT_OUT, text, node, command=_DISSOLVE)
 

@@ -1,8 +1,7 @@
 """Delivers announcements to all agents directly, and as Serf user events only while some node needs that.
 
-The announcing agent sends to the voters, and one voter passes the announcement on to the non-voters. A
-current agent acknowledges with DELIVERED, and notifies the watchers on its node. Any other reply comes from
-an older agent, whose watchers depend on Serf events.
+The announcing agent sends to the voters, and one voter passes the announcement on to the non-voters. An
+agent acknowledges with DELIVERED, and notifies the watchers on its node.
 """
 
 import asyncio
@@ -20,7 +19,7 @@ from polity_cli.system.clock import monotonic
 
 DELIVERED = b"delivered"
 RELAY = ASK_STATUS + b"\1"
-"""Asks a voter to pass an announcement on. An older agent sees a harmless status request."""
+"""Asks a voter to pass an announcement on. It must be recognised before a status request."""
 FEW_NON_VOTERS = 16
 """Up to this many non-voters get every announcement at once. More get them at a limited rate."""
 _FEW_VOTERS = 8
@@ -140,9 +139,7 @@ class AnnouncementRouter:
             return
         delivery.reached.add(node)
         self._reachability.mark_reached(node)
-        if answer != DELIVERED:
-            delivery.send_event()
-        elif delivery.needs_relay:
+        if delivery.needs_relay:
             delivery.needs_relay = False
             link.ask(RELAY + self._node.encode() + b"\0" + delivery.message, lambda answer: None)
 

@@ -66,7 +66,6 @@ class Greeter:
 
         def on_answer(answer: bytes | None) -> None:
             state.unanswered -= 1
-            # An older agent sends an empty answer.
             state.is_due = answer is None or (decode(answer) or {}).get("is_listed") is False
             state.answered_s = -inf if answer is None else monotonic()
 

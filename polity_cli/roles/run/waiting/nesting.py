@@ -39,6 +39,6 @@ def is_inside_run(session: Session, deadline: Deadline) -> bool:
         return True
     if not has_runner(session.namespace, session.node, role, agent=agent):
         return False
-    # Older versions do not advertise a running command, but a drain also waits while they hold the role.
+    # A health check can outlast the command, and a drain waits for as long as the run holds the role.
     tenure = session.tenure_of(role, deadline=deadline)
     return (tenure.holder, tenure.term) == (session.node, term)

@@ -162,10 +162,6 @@ class Group:
         _unlink(self._service.resources_file)
         self._resources.reset_failed()
 
-    def units_with_turn(self) -> list[str]:
-        units = self._resources.definition.units
-        return [unit for number, unit in enumerate(units) if os.path.exists(self._service.turn(number))]
-
     def recorded_stop_s(self) -> float:
         """Return the time that this or an earlier supervisor recorded with `note_stop`, or 0."""
         return float(read(self._service.stopped_file) or 0)

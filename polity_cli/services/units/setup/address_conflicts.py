@@ -131,9 +131,8 @@ def _node_ips(session: Session) -> dict[str, IP]:
 
 
 def _unmanaged_entries(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
-    """Return the entries that no supervisor has assigned. Earlier versions did not tag theirs as virtual."""
-    entries = network_interfaces.entries_of(address)
-    return [entry for entry in entries if not entry.is_virtual_ip and (entry.is_permanent or entry.has_route)]
+    """Return the entries that no supervisor has assigned."""
+    return [entry for entry in network_interfaces.entries_of(address) if not entry.is_virtual_ip]
 
 
 def _static_address_error(address: Address, machine: str = "this machine") -> BadInput:

@@ -277,10 +277,9 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
             return
         if not deadline.left_s() or interruption.wait(_POLL_S):
             raise Unfit(
-                f"refusing to add the service: {tenure.holder} runs {role} with `polity run` or an older "
-                "version, which does not verify that the service has stopped",
+                f"refusing to add the service: {tenure.holder} runs {role} with `polity run`, "
+                "which does not verify that the service has stopped",
                 hint=f"if {tenure.holder} uses `polity run`, edit its unit to start the program directly, "
                 "and stop the `polity run` process when you can afford downtime. "
-                "If `polity --version` is older there, upgrade polity on all nodes. "
                 f"After that, run this command on {tenure.holder} first, and then on this node",
             )

@@ -87,7 +87,7 @@ def _plan_change(
     if old == command == SupervisorCommand.of(service.command()):
         return ServicePlan(ApplyMethod.KEEP, running, holds=supervisor.holds)
     supervisor.check_unblocked()
-    if cause := _why_new_supervisor(supervisor, command):
+    if cause := definition_change.identity_change(supervisor.supervisor_command, command):
         method = ApplyMethod.RENEW
     else:
         method = ApplyMethod.RELOAD
@@ -97,10 +97,3 @@ def _plan_change(
     if cause:
         supervisor.check_unpinned()
     return ServicePlan(method, running, cause, supervisor.holds)
-
-
-def _why_new_supervisor(supervisor: SupervisorState, new: SupervisorCommand) -> str:
-    """Return why the supervisor cannot replace itself for the new definition, or ""."""
-    if cause := definition_change.identity_change(supervisor.supervisor_command, new):
-        return cause
-    return "" if supervisor.takes_orders else "its supervisor is running an older version"

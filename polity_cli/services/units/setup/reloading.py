@@ -27,7 +27,6 @@ A new definition may need a restart, and systemd's default stop timeout is 90 s.
 class ReloadResult(StrEnum):
     REPLACED = "replaced"
     NOT_RUNNING = "not_running"
-    TOO_OLD = "too_old"
     FAILED = "failed"
 
 
@@ -47,7 +46,7 @@ def reload_all() -> Iterator[Reloaded]:
         for service in ManagedService.all():
             try:
                 _refresh_files(service)
-                yield _reload(service, may_restart_idle=True)
+                yield _reload(service)
             except (BadInput, Unfit) as error:
                 yield Reloaded(service, ReloadResult.FAILED, str(error))
 
@@ -63,7 +62,7 @@ def service_named(name: str) -> ManagedService:
 def reload_one(service: ManagedService) -> Reloaded:
     """Replace one supervisor. systemd calls this within a job of that unit, so it starts no other job."""
     with layout.changing():
-        return _reload(service, may_restart_idle=False)
+        return _reload(service)
 
 
 def _request_reload(service: ManagedService) -> str:
@@ -92,7 +91,7 @@ def _why_service_would_stop(service: ManagedService, supervisor: SupervisorState
 
 
 @waiting_for("a service's supervisor to reload")
-def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
+def _reload(service: ManagedService) -> Reloaded:
     supervisor = state_of(service)
     if not supervisor.is_active:
         return Reloaded(service, ReloadResult.NOT_RUNNING)
@@ -104,12 +103,5 @@ def _reload(service: ManagedService, *, may_restart_idle: bool) -> Reloaded:
             "Run that command again"
         )
         return Reloaded(service, ReloadResult.FAILED, why)
-    if supervisor.takes_orders:
-        error = _request_reload(service)
-        return Reloaded(service, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)
-    if not (may_restart_idle and supervisor.is_idle):
-        return Reloaded(service, ReloadResult.TOO_OLD, "its version is too old to reload in place")
-    systemd.systemctl("restart", "--", service.supervisor)
-    if not state_of(service).is_active:
-        return Reloaded(service, ReloadResult.FAILED, "it failed to restart")
-    return Reloaded(service, ReloadResult.REPLACED)
+    error = _request_reload(service)
+    return Reloaded(service, ReloadResult.FAILED if error else ReloadResult.REPLACED, error)

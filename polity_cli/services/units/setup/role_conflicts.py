@@ -178,7 +178,7 @@ def _conflict_hint(overlap: Overlap, role: str, works: Mapping[str, WorkReport])
             "services"
         )
     if overlap.is_share:
-        return f"{hint}. If the shares are separate, upgrade polity on all their nodes"
+        return f"{hint}. If the shares are separate, use another mount point"
     if overlap.match is Match.SAME:
         return f"{hint}. A separate disk needs its own UUID, even if it is a clone"
-    return f"{hint}. If the disks are separate, mount each by UUID=, and upgrade polity on all their nodes"
+    return f"{hint}. If the disks are separate, mount each by UUID="

@@ -67,7 +67,7 @@ def roll_back(service: ManagedService, failure: str) -> None:
             or not state_of(service).record.is_rolling_back
         ):
             return  # another command has changed or removed the service meanwhile
-        if change.adopted:  # a supervisor of 0.4.0 asks for this too
+        if change.adopted:  # only `polity service add` undoes an adoption
             pending_change.delete(service)
         else:
             restore(service, change, failure)

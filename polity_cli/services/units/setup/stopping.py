@@ -40,7 +40,7 @@ def stop_supervisor(service: ManagedService, cause: str) -> None:
     before.check_unblocked()
     running = [unit for unit in resources.definition.units if is_active(unit)]
     control.note_stop_cause(service, cause)
-    if before.holds and before.takes_orders:
+    if before.holds:
         _step_down(service, before)
     stopping = run_in_thread("polity stop", partial(_stop_unit, service))
     Stop().wait(resources.definition.wait_limit_s, until=stopping)
@@ -72,7 +72,7 @@ def _step_down(service: ManagedService, supervisor: SupervisorState) -> None:
 
 
 def _honour_late_pin(service: ManagedService, supervisor: SupervisorState, stopped: list[str]) -> None:
-    """Honour a pin that arrived during the stop of a standby, or of a supervisor too old to step down."""
+    """Honour a pin that arrived during the stop of a standby, or of a holder that did not step down."""
     try:
         supervisor.check_unpinned()
     except Pinned as error:

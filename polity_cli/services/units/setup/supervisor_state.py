@@ -1,4 +1,4 @@
-"""Reads the state of a local supervisor of any version, for use by commands."""
+"""Reads the state of a local supervisor, for use by commands."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -15,19 +15,16 @@ from polity_cli.monitoring.view.progress import ProgressState, ServiceProgress, 
 from polity_cli.roles.run import pins
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
-from polity_cli.services.units.resources.addresses import Address
-from polity_cli.services.units.resources.states import time_of
-from polity_cli.services.units.setup import earlier_supervisors
 from polity_cli.services.units.supervisor import control
 from polity_cli.services.units.supervisor.record import Mode, Record
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.disks import HUNG_S
-from polity_cli.system.systemd import ActiveState, State, SubState, is_down
+from polity_cli.system.systemd import State, SubState, is_down
 from polity_cli.system.unit_files import read
 from polity_cli.system.waits import waiting_for
 
-_PROPERTIES = ("ActiveState", "SubState", "StatusText", "MainPID", "ExecMainStatus")
+_PROPERTIES = ("ActiveState", "SubState", "MainPID", "ExecMainStatus")
 _START_S = 60.0
 """How long to wait for a supervisor to respond. This is enough for Python to start even under emulation."""
 _POLL_S = 0.1
@@ -43,7 +40,6 @@ class SupervisorState(NamedTuple):
     is_active: bool
     record: Record
     supervisor_command: SupervisorCommand
-    takes_orders: bool = False
 
     @property
     def holds(self) -> bool:
@@ -53,11 +49,6 @@ class SupervisorState(NamedTuple):
     @property
     def may_have_active_resources(self) -> bool:
         return self.holds or self.record.mode in (Mode.ADOPTING, Mode.STOPPING, Mode.BLOCKED, Mode.LET_GO)
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether the supervisor runs no resources, so that restarting it would change nothing."""
-        return self.record.mode in (Mode.STANDING_BY, Mode.UNFIT)
 
     @property
     def has_let_go(self) -> bool:
@@ -75,26 +66,14 @@ class SupervisorState(NamedTuple):
         return self.record.left
 
     def progress(self) -> ServiceProgress:
-        """Return the state of the service on this node, by the rules of the cluster view. Raises Unfit."""
+        """Return the state of the service on this node, by the rules of the cluster view."""
         if not self.holds:
             return ServiceProgress(ProgressState.STOPPED)
-        up_since_s = self._up_since_s()
-        if up_since_s is None:
+        if not self.record.up_since_s:
             work = WorkReport(phase=Phase.STARTING, is_down=self.record.is_down)
         else:
-            work = WorkReport(phase=Phase.UP, phase_s=monotonic() - up_since_s)
+            work = WorkReport(phase=Phase.UP, phase_s=monotonic() - self.record.up_since_s)
         return progress_of_report("this node", work)
-
-    def _up_since_s(self) -> float | None:
-        if self.record.phase:
-            return self.record.up_since_s or None
-        # The record of an earlier version has no phase, so only systemd can tell.
-        units = systemd.show(self.supervisor_command.units, ["ActiveState", "ActiveEnterTimestampMonotonic"])
-        if any(unit["ActiveState"] != ActiveState.ACTIVE for unit in units):
-            return None
-        if not all(Address(text).present() for text in self.supervisor_command.values("ip")):
-            return None
-        return max((time_of(unit, "ActiveEnter") for unit in units), default=0.0)
 
     def check_unblocked(self) -> None:
         if self.is_active and self.left:
@@ -138,25 +117,15 @@ def look_at(service: ManagedService) -> SupervisorState | None:
         return SupervisorState(False, _record_after_exit(service, unit), command)
     if unit["MainPID"] == "0":
         return None
-    takes_orders = control.takes_orders(service)  # first, because a supervisor opens that socket last
     try:
-        return SupervisorState(True, control.ask(service), command, takes_orders=True)
-    except FileNotFoundError:
-        is_older_version = takes_orders or bool(unit["StatusText"])
-    except ConnectionRefusedError:  # the program has just replaced itself, perhaps by an earlier release
-        is_older_version = takes_orders and control.takes_orders(service)
+        return SupervisorState(True, control.ask(service), command)
     except (OSError, ValueError):
         return None
-    if is_older_version and (
-        record := earlier_supervisors.record_in(unit["StatusText"], command.value("role"))
-    ):
-        return SupervisorState(True, record, command, takes_orders)
-    return None
 
 
 def _record_after_exit(service: ManagedService, unit: State) -> Record:
     if unit["ExecMainStatus"] != "0":
-        last = control.last_block(service) or earlier_supervisors.record_in(unit["StatusText"], None)
+        last = control.last_block(service)
         if last is not None and last.left:
             return last
     return Record(Mode.ENDED)

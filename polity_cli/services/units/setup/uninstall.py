@@ -100,13 +100,6 @@ def check_can_unmanage(target: Target) -> None:
             hint="leave out --keep-running here. Use it on the node that runs the service, after removing "
             "the standbys",
         )
-    if not supervisor.takes_orders:
-        raise Unfit(
-            f"{target.service.supervisor} is running an older version, "
-            "which cannot exit without stopping the "
-            "service",
-            hint="when you can afford downtime, run this command without --keep-running",
-        )
 
 
 def check_last_node(session: Session, role: str, deadline: Deadline) -> None:

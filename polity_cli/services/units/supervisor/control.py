@@ -1,7 +1,7 @@
 """Implements the two Unix sockets through which local commands talk to a supervisor.
 
 On `control`, root sends a request (a `ControlCommand`). The reply is `ok` or an error message. Signals are
-not used, because they would kill a supervisor that is too old to handle them, and its service with it.
+not used, because they cannot be answered.
 
 On `record`, any user can read the latest `Record`, even while a request is pending. The supervisor reads no
 input from that socket, and reveals no more than `systemctl status` does.
@@ -239,17 +239,6 @@ def ask(service: ManagedService) -> Record:
     """Return the supervisor's record. Raises OSError, or ValueError if it ends before it answers."""
     with _connection(service, _RECORD_SOCKET, _ANSWER_S) as connection:
         return Record.decode(connection.recv(_LONGEST_RECORD))
-
-
-def takes_orders(service: ManagedService) -> bool:
-    """Return whether a supervisor accepts requests. The socket file alone may be left from an old process."""
-    try:
-        with _connection(service, _CONTROL_SOCKET, _ANSWER_S):
-            return True
-    except (BlockingIOError, PermissionError):  # its queue is full, or only root could find out
-        return True
-    except OSError:
-        return False
 
 
 def order(service: ManagedService, verb: ControlCommand, deadline: Deadline) -> str:

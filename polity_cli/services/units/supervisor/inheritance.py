@@ -57,7 +57,7 @@ class InheritedRole(NamedTuple):
     is_up: bool = False
     marks: dict[str, StartMark] | None = None
     readiness: Readiness | None = None
-    """Version 0.2.0 hands over neither this nor `marks`."""
+    """This and `marks` are None only if `lock` is None."""
 
     def held(self, lease: InheritedLease, spec: RunSpec, client: Client) -> Confirmed:
         """Return the role or the lock under the bounds of the new `spec`."""

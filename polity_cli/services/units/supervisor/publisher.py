@@ -245,7 +245,6 @@ def _record_of(decision: Decision, facts: Facts, last: Record | None) -> Record:
         status.text,
         seat,
         facts.role.is_waiting,
-        has_held=mode in _RUNNING_MODES or last.has_held,
         failure=last.failure,
         failed_s=last.failed_s,
         awaits_retry=facts.role.awaits_retry,

@@ -47,10 +47,8 @@ class Record(NamedTuple):
     """What is still active when a stop is blocked."""
     is_unchecked: bool = False
     """Whether `left` only means that a resource's state could not be checked."""
-    has_held: bool = False
-    """Whether this program has ever run the service. Only commands of earlier versions read this."""
     phase: str = ""
-    """The `Phase` of the service while it is on this node. Earlier versions omit this and later fields."""
+    """The `Phase` of the service while it is on this node."""
     why_not_up: str = ""
     up_since_s: float = 0.0
     """Since when the service has been up, by `time.monotonic`, or 0 while it is not."""

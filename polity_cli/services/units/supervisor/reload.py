@@ -1,13 +1,11 @@
 """Handles both sides of a supervisor reload: the old program passes its state on, and the new one resumes."""
 
-from math import inf
-
 from polity_cli.core.wire.fence import Fence
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.reporter import Reporter
-from polity_cli.services.units.resources.starts import Stage, StartProgress
+from polity_cli.services.units.resources.starts import StartProgress
 from polity_cli.services.units.supervisor import inheritance
 from polity_cli.services.units.supervisor.background_tasks import Task
 from polity_cli.services.units.supervisor.inheritance import HandoverState, InheritedLease, InheritedRole
@@ -17,7 +15,7 @@ from polity_cli.services.units.supervisor.orders import AnyOrder, Replace
 from polity_cli.services.units.supervisor.record import Mode
 from polity_cli.services.units.supervisor.role_keeper import RoleKeeper
 from polity_cli.services.units.supervisor.rules import request_rules
-from polity_cli.services.units.supervisor.rules.decision import Decision, Readiness, RuleState
+from polity_cli.services.units.supervisor.rules.decision import Decision, RuleState
 from polity_cli.services.units.supervisor.rules.facts import OrderFacts
 from polity_cli.services.units.supervisor.work_lock_manager import WorkLockManager
 from polity_cli.system.clock import boottime_s, monotonic
@@ -141,11 +139,12 @@ class SupervisorReload:
         spec = node.spec._replace(bounds=self._lock_manager.bounds, health=None)
         lock = inherited_role.held(inherited_role.lock, spec, node.client)
         self._lock_manager.hold(lock, is_inherited=True, is_pinned=inherited_role.is_pinned)
+        assert inherited_role.readiness is not None
         mode = Mode.PINNED if inherited_role.is_pinned else Mode.RUNNING
         return state._replace(
             mode=mode,
             progress=self._progress_in(inherited_role),
-            readiness=_readiness_in(inherited_role),
+            readiness=inherited_role.readiness,
             suspends_pause=disk_pins.suspends_pause(lock.tenure),
         )
 
@@ -154,18 +153,7 @@ class SupervisorReload:
 
         Units that the new definition appends still need a start.
         """
-        progress = StartProgress.all_due(self._node.definition.units, monotonic())
-        if inherited_role.marks is not None:
-            return StartProgress(
-                {unit: inherited_role.marks.get(unit, mark) for unit, mark in progress.marks.items()}
-            )
-        for unit in self._node.group.units_with_turn() if inherited_role.is_up else ():
-            progress = progress.marked(unit, Stage.STARTED, 0.0)
-        return progress
-
-
-def _readiness_in(inherited_role: InheritedRole) -> Readiness:
-    if inherited_role.readiness is not None:
-        return inherited_role.readiness
-    now_s = monotonic()
-    return Readiness(changed_s=now_s, passed_s=now_s if inherited_role.is_up else -inf)
+        marks = inherited_role.marks
+        assert marks is not None
+        due = StartProgress.all_due(self._node.definition.units, monotonic())
+        return StartProgress({unit: marks.get(unit, mark) for unit, mark in due.marks.items()})

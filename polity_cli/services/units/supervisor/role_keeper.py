@@ -132,7 +132,7 @@ class RoleKeeper:
         return self.renewals is not None and self.renewals.holder.is_pinned
 
     def regaining(self) -> Task:
-        """Reacquire the role of a pinned service. Older standbys take it when its lease expires."""
+        """Reacquire the role of a pinned service, which `polity run` can take when its lease expires."""
         assert self.renewals is not None
         assert self.renewals.other_tenure is not None
         return Task(partial(_reacquire, self.held, self.renewals.other_tenure), self._on_reacquired)
@@ -190,7 +190,7 @@ class RoleKeeper:
 
 
 def _restore_pause(held: HeldRole) -> None:
-    """Pause the role if this node still has it, as after `polity unpin` of an earlier version."""
+    """Pause the role if this node still has it, so that no standby starts a service that was paused."""
     with suppress(PolityError), held.session(QUERY_TIMEOUT_S, Stop()) as session:
         disk_pins.restore_pause(session, held.spec.role, held.tenure, Deadline(QUERY_TIMEOUT_S))
 

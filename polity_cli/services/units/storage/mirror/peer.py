@@ -2,7 +2,7 @@
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.operations.reports import alive_nodes, read_reports
-from polity_cli.core.wire.mirrors import DiskMatch, MirrorState, disk_match, has_mirror
+from polity_cli.core.wire.mirrors import DiskMatch, MirrorState, has_mirror
 from polity_cli.services.units.storage.mirror.rules import PeerCopy
 
 
@@ -20,7 +20,7 @@ def copy_on(session: Session, node: str, resource: str) -> PeerCopy:
             continue
         if work.mirror_state in (MirrorState.DOWN, MirrorState.DISKLESS):
             return PeerCopy.UNKNOWN
-        match disk_match(node, work):
+        match work.mirror_disk_match:
             case DiskMatch.CONFIRMED:
                 return PeerCopy.CURRENT
             case DiskMatch.UNCONFIRMED:
