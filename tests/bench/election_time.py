@@ -13,7 +13,9 @@ from polity_cli.devcluster import DevCluster
 from tests.real.cluster.commands import bootstrapped
 from tests.support.releases import LATEST, exported
 
-_BARS = {"vacant": 2.0, "held": 1.2, "lost": 1.2}
+_CASES = "vacant", "held", "lost"
+_NOISE = 1.2
+"""The ratio up to which an election counts as no slower."""
 _SETTLE_S = 0.03
 """Lets the voters save the previous announcement."""
 _PROGRAM = """
@@ -41,14 +43,14 @@ def measure_election_time(report, rounds):
             callers["polity elect", version] = _command(env)
         for _ in range(rounds):
             for (caller, version), elect in callers.items():
-                for case in _BARS:
+                for case in _CASES:
                     time.sleep(_SETTLE_S)
                     times_s[caller, case, version].append(elect("taken" if case == "lost" else "free"))
                 rival.run_recall_election("free").result()
     for caller in ("run_election", "polity elect"):
-        for case, bar in _BARS.items():
+        for case in _CASES:
             name = f"{caller}, {case}, to that of {LATEST}"
-            report.ratio(name, times_s[caller, case, "now"], times_s[caller, case, LATEST], bar)
+            report.ratio(name, times_s[caller, case, "now"], times_s[caller, case, LATEST], _NOISE)
 
 
 def _program(stack, env):

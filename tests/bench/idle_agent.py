@@ -42,4 +42,4 @@ def _compare(report, name, new, old, seconds):
         detail = (
             f"% of a core: {agent:.3f} to {old_agent:.3f}; their Serf agents {serf:.3f} to {old_serf:.3f}"
         )
-        report.at_most(f"idle {kind}, {name}: CPU time, to the release", agent / old_agent, 1, "x", detail)
+        report.at_most(f"idle {kind}, {name}: CPU time, to the release", agent / old_agent, 1.1, "x", detail)

@@ -19,8 +19,6 @@ from tests.support.releases import LATEST, ROOT, exported
 
 _NOISE = 1.03
 """The ratio up to which a lock counts as no slower and no larger."""
-_WITH_PROXY = 1.3
-"""On a terminal, a lock has one more process than in 0.9.0."""
 _SETTLE_S = 0.03
 """Lets the voters save the previous announcement."""
 _PLACES = {False: "without a terminal", True: "on a terminal"}
@@ -44,11 +42,10 @@ def measure_lock_time(report, rounds):
                     results[has_terminal, version].append(measure(env, has_terminal))
     for has_terminal, place in _PLACES.items():
         keys = [(has_terminal, version) for version in sources]
-        bar = _WITH_PROXY if has_terminal else _NOISE
-        report.ratio(f"time of a lock {place}, to that of {LATEST}", *map(times_s.get, keys), bar)
+        report.ratio(f"time of a lock {place}, to that of {LATEST}", *map(times_s.get, keys), _NOISE)
         now_mb, old_mb = (statistics.median(memory_mb[key]) for key in keys)
         detail = f"{now_mb:.1f} MB / {old_mb:.1f} MB"
-        report.at_most(f"private memory {place}, to that of {LATEST}", now_mb / old_mb, bar, "x", detail)
+        report.at_most(f"private memory {place}, to that of {LATEST}", now_mb / old_mb, _NOISE, "x", detail)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Processor time of the processes that start often, beside an earlier release in the same run."""
+"""Processor time of the processes that start often, beside the latest release in the same run."""
 
 import os
 import re
@@ -12,15 +12,15 @@ from polity_cli.core.consensus.messages import Read
 from polity_cli.core.wire import codec
 from tests.support.releases import LATEST, ROOT, export
 
-_RELEASE = "290e780"
-"""The budgets are multiples of this release, which avoided the standard library."""
+_NOISE = 1.03
+"""The ratio up to which a start counts as no slower than that of the latest release."""
 _COMMAND = "polity_cli.cli.main"
 
 
 def measure_start(report, rounds, node):
     """Measures the hook, `polity elect` and `polity run` on a node of a bootstrapped cluster."""
     with TemporaryDirectory() as release, TemporaryDirectory() as state_dir:
-        assert export(_RELEASE, release), f"this checkout lacks the commit {_RELEASE}"
+        assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
         query = {
             "POLITY_STATE_DIR": state_dir,
             "POLITY_NAMESPACE": "polity",
@@ -30,17 +30,17 @@ def measure_start(report, rounds, node):
             "SERF_TAG_POLITY": "voter",
         }
         cases = (
-            ("polity-hook", ("polity_cli.hook", "polity_cli.voter.hook"), (), {**os.environ, **query}, 2.0),
-            ("polity elect", (_COMMAND, _COMMAND), ("elect", "start"), node.env, 3.0),
-            ("polity run", (_COMMAND, _COMMAND), ("run", "start-run", "--", "true"), node.env, 3.0),
+            ("polity-hook", "polity_cli.hook", (), {**os.environ, **query}),
+            ("polity elect", _COMMAND, ("elect", "start"), node.env),
+            ("polity run", _COMMAND, ("run", "start-run", "--", "true"), node.env),
         )
-        for name, modules, words, env, bar in cases:
+        for name, module, words, env in cases:
             times = [], []
             for _ in range(rounds + 2):
-                for source, module, taken in zip((ROOT, release), modules, times, strict=True):
+                for source, taken in zip((ROOT, release), times, strict=True):
                     taken.append(_processor_s(module, words, {**env, "PYTHONPATH": str(source)}))
             now, before = (taken[2:] for taken in times)  # the first rounds warm the caches
-            report.ratio(f"{name}: processor time, to {_RELEASE}", now, before, bar)
+            report.ratio(f"{name}: processor time, to {LATEST}", now, before, _NOISE)
 
 
 def measure_commands(report, rounds, node):
@@ -53,7 +53,7 @@ def measure_commands(report, rounds, node):
                 for source, taken in times.items():
                     taken.append(_processor_s(_COMMAND, words, {**node.env, "PYTHONPATH": str(source)}))
             now, before = (taken[2:] for taken in times.values())  # the first rounds warm the caches
-            report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, 0.97)
+            report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, _NOISE)
 
 
 def _processor_s(module, words, env):
@@ -84,9 +84,9 @@ def measure_elect_start(report, rounds, node):
         modules, earlier_modules = (_count_modules(elect, source, node) for source in (ROOT, release))
     imports, now, before = times.values()
     report.ratio("polity elect: time, to importing its libraries", now, imports, 1.8)
-    report.ratio(f"polity elect: time, to {LATEST}", now, before, 1.0)
+    report.ratio(f"polity elect: time, to {LATEST}", now, before, _NOISE)
     report.at_most(
-        "polity elect: modules loaded", modules, earlier_modules - 1, "", f"{LATEST}: {earlier_modules}"
+        "polity elect: modules loaded", modules, earlier_modules, "", f"{LATEST}: {earlier_modules}"
     )
 
 

@@ -96,10 +96,10 @@ def test_a_transfer_from_polity_run_requires_a_standby_or_force(nodes):
 
 
 @pytest.mark.slow
-def test_a_transfer_only_warns_if_the_target_may_have_an_older_standby(nodes):
+def test_a_transfer_to_a_node_that_is_no_standby_is_refused_even_if_the_role_was_once_elected(nodes):
     with session_on(nodes["n1"]) as session:
         session.elect("upgraded")
         session.recall("upgraded")
     hold(nodes, "upgraded")
-    _, err = run(nodes["n1"], "transfer", "upgraded", "--to", "n3", code=0)
-    assert err.startswith("polity: n3 may not be a standby for upgraded")
+    _, err = run(nodes["n1"], "transfer", "upgraded", "--to", "n3", code=2)
+    assert "n3 is not a standby for upgraded" in err

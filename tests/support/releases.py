@@ -2,7 +2,6 @@
 
 import compileall
 import fcntl
-import re
 import shutil
 import subprocess
 import tempfile
@@ -35,57 +34,12 @@ RELEASES = (
     "2fec0b78",
 )
 LATEST = RELEASES[-1]
-"""CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
-BEFORE_TIERS = "30309e31"
-"""The last release that has all packages at the top level."""
-BEFORE_KNOWN_LOCKS = "6235a321"
-"""A release that reports no known locks, writes no Serf file, and reloads its agent only through systemd."""
-BEFORE_CATCH_UP = "aa49b4dc"
-"""A release that has no `job add --catch-up`, and does not report suspended commands."""
-BEFORE_STOP = "02d51dd0"
-"""A release that has `agent --detach`, but not `agent --stop`."""
-BEFORE_DETACH = "0e60ab10"
-"""A release whose agents take the node's lock, but have no presence socket."""
-BEFORE_PROBATIONS = "0e60ab10"
-"""A release that replaces only voters that Serf shows as gone."""
-BEFORE_ZONES = "10fad8ea"
-"""A release that chooses voters by name, adds a second voter next to a single one, and has no group rescue
-or log copies."""
-BEFORE_SPARES = "ae33b1be"
-"""A release whose voters are all permanent, and whose agents send Serf events and take no lock."""
-BEFORE_ROLLBACKS = "6dbe0d46"
-"""A release whose supervisors do not roll back a failed change."""
-BEFORE_RECORDS = "a17877d2"
-"""A release whose supervisors serve no record, and let a pinned service start without its mount."""
-BEFORE_PINS = "3245c83"
-"""A release whose supervisors have work locks, but cannot replace themselves and know no pins."""
-BEFORE_WORK_LOCKS = "a8c065f"
-"""A release whose supervisors take no work lock, and whose agents give no report."""
-BEFORE_STATUS = RELEASES[:4]
-"""The releases without records of uses, and without beats."""
-BEFORE_TAKE_OVER = "290e780"
-"""A release whose runs neither mark their tenures nor queue."""
+"""The only release that runs next to the current version. The others only provide stored data."""
+V0_1_0 = "3245c83"
+V0_3_0 = "6dbe0d46"
+V0_8_0 = "aa49b4dc"
 WITH_HORIZONS = "290e780"
-"""A release whose changes of the voter list delete forgotten roles, and raise the horizon."""
-BEFORE_HEARTBEATS = "eca6b01"
-"""A release whose runs take over by `--lease`, and renew only by commits."""
-
-
-_RENAMED = {
-    "electorate": "voter_list",
-    "Electorate": "VoterList",
-    "ELECTORATE": "VOTER_LIST",
-    "FOUNDED": "BOOTSTRAPPED",
-    "UNFOUNDED": "NOT_BOOTSTRAPPED",
-    "run.job": "run.spec",
-    "units.members": "units.resources",
-}
-"""Today's spelling of the names in the parts of a release that tests run next to today's modules."""
-
-
-def respelled(source):
-    """Return a release's source with today's names."""
-    return re.sub(rf"\b({'|'.join(map(re.escape, _RENAMED))})\b", lambda old: _RENAMED[old[0]], source)
+"""A snapshot before 0.1.0, whose changes of the voter list delete forgotten roles and raise the horizon."""
 
 
 def export(commit, folder):

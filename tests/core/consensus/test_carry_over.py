@@ -21,12 +21,12 @@ from tests.proofs.simulator.cluster import ROUND_TRIP_S, bootstrapped, unreliabl
 from tests.proofs.simulator.faults import Only, Way
 
 
-def of_an_earlier_version(*nodes):
-    """A fault: these nodes do not know messages about several roles."""
+def without_batches(*nodes):
+    """A fault: these nodes do not answer messages about several roles."""
 
     def fault(parcel, chance):
-        is_new = isinstance(codec.decode_message(parcel.data), m.PrepareMany | m.AcceptMany | m.ListBallots)
-        return () if is_new and parcel.target in nodes else (parcel,)
+        is_batch = isinstance(codec.decode_message(parcel.data), m.PrepareMany | m.AcceptMany | m.ListBallots)
+        return () if is_batch and parcel.target in nodes else (parcel,)
 
     return Only(Way.ASK, fault)
 
@@ -64,18 +64,18 @@ def test_agents_carry_roles_over_before_the_joint_epoch_if_enough_voters_stay(si
 
 
 @pytest.mark.parametrize("old", [("n2", "n3"), ("n4", "n5"), ("n1", "n2", "n3", "n4", "n5", "n6")])
-def test_voters_without_batch_support_get_one_message_per_role(old):
+def test_voters_that_answer_no_batch_get_one_message_per_role(old):
     cluster, record, roles = with_roles(14)
-    cluster.faults = [of_an_earlier_version(*old)]
+    cluster.faults = [without_batches(*old)]
     outcome = alter(cluster, record, OTHERS)
     assert carries(cluster)["Prepare"] == carries(cluster)["Accept"] == 14
     assert carries(cluster)["PrepareMany"] == 0
     is_carried(cluster, outcome, roles)
 
 
-def test_a_minority_without_batch_support_changes_nothing():
+def test_a_minority_that_answers_no_batch_changes_nothing():
     cluster, record, roles = with_roles(14, voters=5)
-    cluster.faults = [of_an_earlier_version("n2", "n6")]
+    cluster.faults = [without_batches("n2", "n6")]
     outcome = alter(cluster, record, voter_set(1, 2, 3, 4, 5, 6))
     assert carries(cluster) == {"PrepareMany": 3, "AcceptMany": 3}
     assert (outcome.verdict, sorted(outcome.carried)) == (Verdict.CHANGED, roles)

@@ -154,7 +154,7 @@ def test_a_voter_that_returns_does_not_bring_an_old_holder_back(change, term):
 
 
 def test_a_change_ends_only_if_enough_voters_know_the_horizon():
-    """Voters of earlier versions accept the record, and show no horizon."""
+    """An acceptance that shows no horizon does not count."""
     cluster, record = bootstrapped(4, 6)
     used(cluster, record)
     forget(cluster, record)

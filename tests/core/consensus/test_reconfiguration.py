@@ -75,7 +75,7 @@ def leases_of(cluster: Cluster, record: VoterList, role: str = ROLE) -> list[m.L
     [(("n1", "n6"), False), (("n1", "n2", "n3"), True), (("n6", "n7", "n8"), True)],
     ids=["a minority", "most old voters", "most new voters"],
 )
-def test_voters_of_an_earlier_version_cause_one_lease_bound_to_cover_all_roles(silent, needs_bound) -> None:
+def test_voters_that_stay_silent_cause_one_lease_bound_to_cover_all_roles(silent, needs_bound) -> None:
     def ignore(parcel, chance):
         is_new = isinstance(codec.decode_message(parcel.data), m.ListLeases | m.RenewMany)
         return () if is_new and parcel.target in silent else (parcel,)

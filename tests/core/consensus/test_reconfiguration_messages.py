@@ -155,11 +155,11 @@ def test_the_first_change_does_not_wait_for_horizons_because_no_role_was_deleted
     assert Coordinator(cluster, OTHERS).run_until(Phase.PREPARE, 2).hear(2, 3, 4, 5, 6) is Phase.OFFER
 
 
-def test_roles_beyond_the_first_page_are_carried_over_with_the_messages_of_earlier_versions():
+def test_roles_beyond_the_first_page_are_carried_over_one_by_one():
     assert len(at(Phase.DONE, 3, roles=70, message_bytes=0).change.outcome.carried) == 70
 
 
-def test_voters_of_an_earlier_version_are_not_asked_for_a_list_of_leases():
+def test_voters_that_left_batches_unanswered_are_not_asked_for_a_list_of_leases():
     coordinator = at(Phase.PREPARE, 1, roles=0, message_bytes=0)
     coordinator.cluster.send_query("n1", m.Renew(b"attempt2", POLITY, 1, "job", "n1", 1, 60))
     assert coordinator.run_until(Phase.LIST, 2).hear(*ALL) is Phase.LEASE

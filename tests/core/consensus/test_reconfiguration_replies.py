@@ -171,15 +171,13 @@ def test_without_a_live_quorum_a_change_gives_up_unless_it_should_retry(cluster,
     ],
 )
 @pytest.mark.parametrize("alive", [None, [1]])
-def test_only_live_voters_that_stay_silent_are_taken_for_an_earlier_version(
-    cluster, phase, asks, simpler, alive
-):
+def test_only_live_voters_that_stay_silent_are_asked_role_by_role(cluster, phase, asks, simpler, alive):
     coordinator = at(cluster, phase, 2, retry=True)
     coordinator.wake(asks, alive)
     assert isinstance(coordinator.sent[0], simpler) is (alive is None)
 
 
-def test_with_the_messages_of_earlier_versions_a_role_and_its_lease_still_reach_the_new_voters(cluster):
+def test_without_batches_a_role_and_its_lease_still_reach_the_new_voters(cluster):
     send(cluster, m.Accept(*HEAD, "missed by n1", LOW, HELD), 2, 3)
     coordinator = at(cluster, Phase.LIST, 2, message_bytes=0)
     assert coordinator.hear(1, 4, 5, 6) is Phase.LIST
@@ -297,7 +295,7 @@ def test_a_finished_change_keeps_its_outcome_after_a_late_refusal(cluster):
     )
 
 
-def test_a_horizon_makes_a_change_ask_for_ballots_even_in_the_messages_of_earlier_versions(cluster):
+def test_a_horizon_makes_a_change_ask_for_ballots_even_without_batches(cluster):
     with_horizon(cluster, 1, 2, 3)
     coordinator = Coordinator(cluster, NEW, message_bytes=0).run_until(Phase.LIST, 4)
     assert isinstance(coordinator.sent[0], m.ListBallots)

@@ -29,7 +29,6 @@ from tests.proofs.simulator.elections import elect_role
 from tests.proofs.simulator.only_if import SimulatedOnlyIf
 from tests.real.cluster.commands import NO, NO_QUORUM, OK, ask, ok
 from tests.real.cluster.cron_run import cron_run, serf_queries
-from tests.support.releases import BEFORE_SPARES, exported, install
 
 
 @pytest.fixture
@@ -296,13 +295,11 @@ def test_most_candidates_send_no_serf_query_to_a_dead_holder(cluster):
 @pytest.mark.slow
 @pytest.mark.release
 @pytest.mark.timeout(400)
-def test_a_holder_without_serf_is_replaced_unless_its_agent_is_older(cluster, tmp_path):
-    old, stopped, frozen, taker, *_ = cluster(7, voters="agent").nodes
-    install(old, exported(BEFORE_SPARES, tmp_path))
-    for node in (stopped, frozen, old):
+def test_a_holder_without_serf_is_replaced(cluster):
+    stopped, frozen, taker, *_ = cluster(5, voters="agent").nodes
+    for node in (stopped, frozen):
         ok(ask(node, "elect", node.name, "--wait"))
     wait_for(lambda: "only through Serf" not in taker.polity("doctor").stdout, 60, "direct connections")
-    old.kill_serf()
     stopped.kill_serf()
     frozen.pause_serf()
 
@@ -311,4 +308,3 @@ def test_a_holder_without_serf_is_replaced_unless_its_agent_is_older(cluster, tm
 
     wait_for(lambda: replace(stopped).code == OK, 120, "the take-over from a stopped Serf")
     wait_for(lambda: replace(frozen).code == OK, 60, "the take-over from a frozen Serf")
-    assert "still answers on n1;" in replace(old).data["hint"]

@@ -46,7 +46,7 @@ def with_agents(group):
 
 
 def report(group, node, **fields):
-    healthy = NodeReport(clock_at=1.0, keeps_spares=True, keeps_probations=True)
+    healthy = NodeReport(clock_at=1.0)
     group.answers[node, REPORT] = healthy.data() | fields
 
 
@@ -130,11 +130,10 @@ def test_a_voter_that_another_voter_can_reach_is_not_swapped(group):
     assert change(group, N3_IS_UNABLE) is None
 
 
-@pytest.mark.parametrize(("keeps_probations", "expected"), [(True, SWAP), (False, None)])
-def test_a_swap_that_an_older_agent_has_undone_is_not_repeated_soon(group, keeps_probations, expected):
+def test_an_unable_voter_is_replaced_even_while_it_is_on_probation(group):
     group.down.add("n3")
-    report(group, "n2", keeps_probations=keeps_probations, on_probation=["n3"])
-    assert change(group, N3_IS_UNABLE) == expected
+    report(group, "n2", on_probation=["n3"])
+    assert change(group, N3_IS_UNABLE) == SWAP
 
 
 @pytest.mark.parametrize("missed_by", [(), ("n1",)])
@@ -187,18 +186,13 @@ def test_a_spare_in_another_zone_gets_a_vote_once_it_has_been_back_for_a_while(g
 
 
 @pytest.mark.parametrize(
-    ("suffix", "epoch", "keeps_spares", "is_trimmed"),
-    [
-        (AUTOMATIC_SUFFIX, 1, True, True),
-        (AUTOMATIC_SUFFIX, 1, False, False),
-        (AUTOMATIC_SUFFIX, 3, True, False),
-        (b"---", 1, True, False),
-    ],
+    ("suffix", "epoch", "is_trimmed"),
+    [(AUTOMATIC_SUFFIX, 1, True), (AUTOMATIC_SUFFIX, 3, False), (b"---", 1, False)],
 )
-def test_only_an_automatic_first_list_is_trimmed(scripted_group, suffix, epoch, keeps_spares, is_trimmed):
+def test_only_an_automatic_first_list_is_trimmed(scripted_group, suffix, epoch, is_trimmed):
     group = scripted_group(0, 5)
     group.record = group.enter(group.record_of((), b"first" + suffix, MAJORITY)._replace(epoch=epoch))
-    report(with_agents(group), "n2", keeps_spares=keeps_spares)
+    with_agents(group)
     assert bool(change(group)) is is_trimmed
 
 
@@ -249,15 +243,6 @@ def test_a_node_notices_that_its_own_ledger_was_replaced(group):
     assert observe(group).responding["n1"] == b"new-disk"
     Path(group.ledger("n1").path).unlink()
     assert observe(group).responding["n1"] == voter_id(1)
-
-
-def test_a_spare_is_identified_even_while_a_large_first_list_awaits_its_trim(scripted_group):
-    group = scripted_group(0, 10)
-    voters = [f"n{number}" for number in range(1, 10)]
-    group.record = group.enter(group.record_of(voters, b"first" + AUTOMATIC_SUFFIX, MAJORITY))
-    report(with_agents(group), "n2", keeps_spares=False)
-    group.kill("n3")
-    assert change(group) == ((Enrolled(voter_id(10), "n10"),), {"n3"})
 
 
 def test_a_trim_does_not_skip_the_check_of_a_permanent_voters_departure(scripted_group):

@@ -129,6 +129,6 @@ def test_a_standby_that_cannot_read_its_ledger_asks_a_quorum(group, may_run, mon
     assert not may_run()
 
 
-def test_voters_that_are_too_old_for_lists_show_no_drain(group, monkeypatch):
+def test_no_drain_is_shown_if_a_register_does_not_fit_into_a_list(group, monkeypatch):
     monkeypatch.setattr("polity_cli.core.client.queries.list_holders", lambda *_, **__: None)
     assert list_drained(group.session("n1"), Deadline(15)) == {}

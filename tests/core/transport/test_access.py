@@ -167,7 +167,6 @@ def test_a_lock_obtained_from_the_agent_outlives_the_agent(serf, address, tmp_pa
     assert not os.get_inheritable(lock.fd)
     lock.write("job", 7)
     assert list(orphans(*place)) == []
-    assert b'"term": 0' in os.pread(lock.fd, 400, 0), "an earlier version must not conclude that it has ended"
     lock.close()
     assert [found[:2] for found in orphans(*place)] == [("job", 7)]
 

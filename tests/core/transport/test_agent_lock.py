@@ -15,8 +15,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.errors import Unfit
 from polity_cli.system.stop import Stop
 from tests.real.cluster.commands import UNFIT, ask, ok
-from tests.support.agents import end, polity_agent
-from tests.support.releases import BEFORE_SPARES, exported, use
+from tests.support.agents import polity_agent
 
 
 @pytest.fixture
@@ -110,22 +109,3 @@ def test_the_command_in_the_refusal_moves_the_vote_to_the_second_agent(node, tmp
     subprocess.run(re.search(r"Then run `(.+?)`", refused.stderr)[1], shell=True, check=True)
     with polity_agent(node, *second):
         assert ok(ask(node, "who", "primary", "--wait")).data["holder"] == "n1"
-
-
-@pytest.mark.slow
-def test_an_agent_without_the_lock_blocks_a_start_only_until_it_exits(node, acquire, tmp_path):
-    current = node.settings
-    use(node, exported(BEFORE_SPARES, tmp_path))
-    with polity_agent(node, "--vote") as old:
-        node.settings = current
-        endpoint_of(node)
-        for state_dir in (node.state_dir, tmp_path):
-            with node.serf() as serf, ExitStack() as stack:
-                lock = AgentLock(Stop())
-                stack.callback(lock.release)
-                with pytest.raises(Unfit, match=f"process {old.pid}"):
-                    lock.acquire(serf, settings.load(state_dir=str(state_dir), environ=node.env), "n1")
-        with node.popen("agent", "--vote") as new:
-            assert "waiting, because another" in new.stderr.readline()
-            end(old)
-            assert any("voting as n1" in line for line in new.stderr)

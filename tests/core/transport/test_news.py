@@ -4,7 +4,7 @@ import os
 import socket
 import threading
 from concurrent.futures import wait
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import closing
 from functools import partial
 from math import inf
 from time import monotonic
@@ -62,19 +62,6 @@ def agent(tmp_path):
         yield started
 
 
-@pytest.fixture
-def old_agent(monkeypatch, request):
-    """It takes each request for a subscription, which lasts as long as its connection."""
-
-    @contextmanager
-    def of_connection(subscribers):
-        with ExitStack() as stack:
-            yield lambda _, request, reply: stack.enter_context(subscribers.subscribed(request, reply))
-
-    monkeypatch.setattr(Subscribers, "of_connection", of_connection)
-    return request.getfixturevalue("agent")
-
-
 def subscribe(news, role, place=None):
     news.subscribe(made := Subscription(place), role)
     return made
@@ -116,11 +103,11 @@ def test_a_waiter_is_notified_of_the_term_unless_its_own_node_holds_the_role(new
     assert [news.wait(it, LIMIT_S, Stop()) for it in (waiter, observer)] == [{"job": term}, {"job": MAX_TERM}]
 
 
-def test_a_waiter_of_an_earlier_version_gets_notifications_that_it_understands():
+def test_a_waiter_gets_the_tenure_without_asking_for_it():
     subscribers, replies = Subscribers(), []
     with subscribers.subscribed(b"news of " + key_of("job").encode() + b"0" * 36, replies.append):
         subscribers.notify(news_of("job", Tenure(7, "n2", b"")).encode())
-    assert replies == [b"!", b"!"]
+    assert replies == [b"!", b"!7 n2"]
 
 
 def test_the_next_waiter_is_woken_when_the_first_cancels_and_the_connection_stays(news, address, agent):
@@ -131,15 +118,6 @@ def test_the_next_waiter_is_woken_when_the_first_cancels_and_the_connection_stay
     news.cancel(second)
     assert address.made[0].fileno() < 0
     served(news, "job")
-
-
-def test_an_old_agent_learns_of_a_cancel_by_a_new_connection(news, address, old_agent):
-    second, first = (served(news, "job", place) for place in (SECOND, FIRST))
-    news.cancel(first)
-    wait_for(lambda: heard(news, second, 0.1) and second.served, LIMIT_S, "a new subscription")
-    assert [sock.fileno() >= 0 for sock in address.made] == [False, True]
-    old_agent.notify(key_of("job"))
-    assert heard(news, second) == {"job"}
 
 
 def test_each_thread_gets_its_own_notifications_whichever_thread_reads(news, address, agent):

@@ -11,7 +11,6 @@ from polity_cli.core.transport.served_serf import OtherSerfCluster, ServedSerf
 from polity_cli.devcluster import wait_for
 from tests.real.cluster.commands import UNFIT, ask, ok
 from tests.support.agents import polity_agent
-from tests.support.releases import BEFORE_KNOWN_LOCKS, exported, use
 
 
 @pytest.fixture
@@ -111,15 +110,3 @@ def test_a_holder_and_the_refusal_outlast_a_restart_of_serf(site, gateway):
             assert ok(ask(site, "who", "lock", "--wait")).data["term"] == 1
             wait_for(lambda: is_refused(other), 30, "the agent to reconnect")
             assert holder.poll() is None
-
-
-@pytest.mark.release
-def test_a_released_agent_is_used_despite_the_file_of_a_newer_one(site, gateway, publish, tmp_path):
-    publish().withdraw()
-    shared = "--state-dir", str(site.state_dir)
-    current = gateway.settings
-    use(gateway, exported(BEFORE_KNOWN_LOCKS, tmp_path))
-    with polity_agent(gateway, "--vote", *shared):
-        gateway.settings = current
-        ok(ask(gateway, "found", "--expect", "1", "--wait", *shared))
-        ok(ask(gateway, "elect", "uplink", *shared))

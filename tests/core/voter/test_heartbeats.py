@@ -1,8 +1,5 @@
 """An agent keeps heartbeats in memory, and its ledger stores an upper bound for other processes."""
 
-import json
-import subprocess
-import sys
 from contextlib import ExitStack, closing
 
 import pytest
@@ -24,7 +21,6 @@ from tests.core.voter.voters import ATTEMPT, POLITY, accept, ask, bootstrap_clus
 from tests.proofs.simulator.source import replace_source
 from tests.support.heartbeats import Agent, Machine, verdicts
 from tests.support.ledgers import NODE, ballot, footprint, open_ledger
-from tests.support.releases import BEFORE_STATUS, export
 
 JOB = RunningLease("job", "n1", 3, 10_000)
 OTHER = RunningLease("other", "n 2", 1, 4_000)
@@ -57,7 +53,7 @@ def agent(machine, start_agent):
 
 
 def bound_s(ledger):
-    """What earlier versions add to every answer."""
+    """How long any command may still run, including the bound."""
     return ledger.in_memory_leases()[1] / 1000
 
 
@@ -418,45 +414,3 @@ def test_an_agent_that_could_not_unregister_its_leases_no_longer_trusts_its_memo
     later_s = boottime_s() + 20  # the next agent may have kept beats until then
     replace_source(monkeypatch, boottime_s=lambda: later_s)
     assert hook.lease("job").left_s == 10
-
-
-# Earlier versions
-
-_EARLIER = """
-import json, sys
-try:
-    from polity_cli.voter.ledger import Ledger
-    from polity_cli.consensus.messages import Renew
-except ImportError:
-    from polity_cli.edges.ledger import Ledger
-    from polity_cli.core.messages import Renew
-ledger = Ledger.open(*sys.argv[1:])
-getattr(ledger, "age_leases", lambda: None)()
-shown = [ledger.lease("job")[-1], ledger.leased_s()]
-me = ledger.me()
-for role, term, lasts_s in ("\\x01" + 16 * "a", 2, 9), ("third", 1, 5), ("", 0, 40):
-    ledger.give_lease(Renew(b"attempt1", me.polity, me.epoch, role, "n3", term, lasts_s))
-print(json.dumps([*shown, sys.modules["polity_cli"].__file__]))
-"""
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("release", BEFORE_STATUS)
-def test_an_earlier_version_reports_the_expiry_bound_and_preserves_registered_heartbeat_leases(
-    start_agent, hook, path, tmp_path, monkeypatch, release
-):
-    """The reboot makes each version rewrite the rows in its own way."""
-    if not export(release, tmp_path):
-        pytest.skip(f"this checkout lacks the commit {release}")
-    began_s = boottime_s()
-    with monkeypatch.context() as patch:
-        replace_source(patch, boot_id=lambda: "an earlier boot")
-        start_agent().keep(JOB)
-    command = [sys.executable, "-c", _EARLIER, path, NODE]
-    older_s, leased_s, source = json.loads(subprocess.check_output(command, cwd=tmp_path))
-    (node, term, left_s, real_s), whole_s = hook.lease("job"), bound_s(hook)
-    passed_s = boottime_s() - began_s + 0.01
-    assert source.startswith(str(tmp_path))
-    assert BOUND_S - passed_s <= leased_s <= older_s <= BOUND_S
-    assert (hook.in_memory_leases()[0], node, term, left_s) == ([JOB], "n1", 3, 10)
-    assert 40 - passed_s <= whole_s <= real_s <= 40, "the lease of its change has replaced the bound"

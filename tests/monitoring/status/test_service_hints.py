@@ -30,11 +30,10 @@ def test_the_repair_hint_needs_a_failure_that_data_can_cause(failure, may_be_dat
     assert ("`polity pause web && polity pin web`" in problem.hint) == may_be_data
 
 
-@pytest.mark.parametrize("is_standby_upgraded", [True, False])
-def test_the_repair_hint_blocks_starts_if_all_nodes_support_that(is_standby_upgraded):
-    nodes = [node(GROUP._replace(can_block_starts=can)) for can in (True, is_standby_upgraded)]
+def test_the_repair_hint_blocks_starts():
+    nodes = [node(GROUP), node(GROUP)]
     (problem,) = judged([service(*crashes(3, reason="unhealthy: the check ended with 1"))], *nodes).problems
-    assert ("polity pin --no-start web`" in problem.hint) == is_standby_upgraded
+    assert "polity pin --no-start web`" in problem.hint
 
 
 def test_a_resumed_service_is_started_on_a_node_that_has_it():

@@ -34,8 +34,7 @@ UNMOUNTED = UP._replace(
         (service(held("db2", 40), left_on="db1"), node(UP._replace(phase="stopping")), []),
         (service(held("db2", 40), left_on="db1"), None, ["blocked"]),
         (service(held("db1")), node(UP._replace(restarts=2)), ["restarted"]),
-        (service(held("db1")), node(UP, can_reload=True), ["old_supervisor"]),
-        (service(held("db1")), node(UP._replace(can_reload=True, version="0.0.9")), ["old_supervisor"]),
+        (service(held("db1")), node(UP._replace(version="0.0.9")), ["old_supervisor"]),
     ],
 )
 def test_problems_of_a_supervised_service_are_reported(facts, holder, expected):

@@ -229,7 +229,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "pinned seat": (Key("role", "text"), Key("node", "text")),
     "supervisor": (
         Key("role", "text"),
-        Key("result", "replaced|not_running|failed"),
+        Key("result", "replaced|not_running|failed", "`replaced`: it runs the installed version"),
         Key("why", "text", "why it was not replaced"),
     ),
     "node's service": (

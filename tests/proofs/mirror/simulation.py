@@ -8,12 +8,12 @@ MR4  disk maintenance, reloads and failures to inspect the storage stop no servi
 MR5  on a drained node, a resource that was taken down stays down until the undrain or a reboot
 
 These take the place of G1 in `managed_services.py`, whose other claims hold too. `--maintenance` draws work
-on the disks, and `--released` runs the mirror code of the release in `released.py`.
+on the disks.
 """
 
 import sys
 from enum import Enum
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from random import Random
 
@@ -24,15 +24,22 @@ from polity_cli.errors import Unfit
 from polity_cli.services.maintenance.drain import undrain
 from polity_cli.services.units.setup.mirrors import find_loss
 from polity_cli.services.units.storage import devices, mirror, registry
-from polity_cli.services.units.storage.mirror import configuration, handler, identity, resources
+from polity_cli.services.units.storage.mirror import (
+    configuration,
+    handler,
+    identity,
+    marks,
+    peer,
+    resources,
+)
+from polity_cli.services.units.storage.mirror.keeper import MirrorController
 from polity_cli.services.units.storage.mirror.resources import Resource
-from polity_cli.services.units.storage.mirror.rules import MirrorLink
+from polity_cli.services.units.storage.mirror.rules import Current, MirrorLink, PeerCopy
 from polity_cli.system.clock import Deadline
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.mirror import pair as kernel
 from tests.proofs.mirror.disks import MIB, NamedDisk
 from tests.proofs.mirror.pair import Pair
-from tests.proofs.mirror.released import released_mirror
 from tests.proofs.simulation.runs.managed_services import HOLDER, Act, Care, Script, ServiceSimulation
 from tests.proofs.simulation.runs.plan import Incident, Kind, Schedule
 from tests.proofs.simulation.runs.process import Process, current
@@ -69,7 +76,7 @@ class DiskWork(Enum):
     NO_LOOKUP = "systemd does not show the devices of its mounts for so many seconds"
     NO_STATUS = "/proc/drbd cannot be read for so many seconds"
     NO_NOTE = "/run is full for so many seconds"
-    UPGRADE = "it gets the current version, and its supervisor is reloaded"
+    UPGRADE = "it stops confusing disks, and its supervisor is reloaded"
     DOWN = "a user runs `drbdadm down`"
     DRAIN = "it is marked as drained"
     UNDRAIN = "it is undrained"
@@ -84,12 +91,29 @@ FAILOVER_TO_A_NEW_DISK = (
 """n1 works alone from about 28 s. DRBD's link is back at 50 s, before n0 has a quorum."""
 
 
-class Mirrored(ServiceSimulation):
-    """The nodes in `old_nodes` run the mirror code from `released.py` until they are upgraded."""
+def confuse_disks(patch, is_confused):
+    """While `is_confused()`, a replaced disk keeps its old ID, and is taken for the stale copy."""
+    read_id, seen_by, copy_on = MirrorController._read_disk_id, marks.Mark.seen_by, peer.copy_on
+    first_id = cache(read_id)
 
-    def __init__(self, script, schedule, folder, old_nodes=()):
+    def seen_as_other(mark, copy):
+        seen = seen_by(mark, copy)
+        return Current.OTHER if seen is Current.UNCONFIRMED and is_confused() else seen
+
+    patch.setattr(MirrorController, "_read_disk_id", lambda it: (first_id if is_confused() else read_id)(it))
+    patch.setattr(marks.Mark, "seen_by", seen_as_other)
+    patch.setattr(peer, "copy_on", lambda *args: PeerCopy.CURRENT if is_confused() else copy_on(*args))
+
+
+class Mirrored(ServiceSimulation):
+    """Until their upgrade, the `confused` nodes miss a disk's replacement, and so store a wrong disk ID.
+
+    Ledgers of 0.3.0 can contain such an ID.
+    """
+
+    def __init__(self, script, schedule, folder, confused=()):
         super().__init__(script, schedule, folder)
-        self._code = {node: released_mirror() if node in old_nodes else mirror for node in _NODES}
+        self._confused = set(confused)
         self.commands = []
         self.pair = Pair()
         self.writes = []
@@ -128,16 +152,17 @@ class Mirrored(ServiceSimulation):
         patch.setattr(resources, "endpoints", lambda _: [])
         patch.setattr(identity, "disk_id", partial(self._read_disk, patch, identity.disk_id))
         patch.setattr(identity, "attached_disk", lambda _: str(self.disks[current().node].path))
-        for code in {mirror, *self._code.values()}:
-            patch.setattr(code.storage.MirrorStorage, "resource", lambda _: self._resource())
-            patch.setattr(code.resources, "find", lambda _: self._resource())
-            patch.setattr(code.resources, "problems", lambda _: iter(()))
-            patch.setattr(code.drbd, "status", self._status)
-            patch.setattr(code.drbd, "run", self._run_tool)
-            patch.setattr(code.nfs, "_UNITS", frozenset(self.script.units))
-            patch.setattr(code.nfs, "close_sockets", lambda: self._without_nfs.add(current().node))
-            patch.setattr(code.handler.Note, "save", lambda note: self._save_note(note))
-            patch.setattr(code.handler.Note, "load", self._load_note)
+        if self._confused:
+            confuse_disks(patch, self._is_confused)
+        patch.setattr(mirror.storage.MirrorStorage, "resource", lambda _: self._resource())
+        patch.setattr(mirror.resources, "find", lambda _: self._resource())
+        patch.setattr(mirror.resources, "problems", lambda _: iter(()))
+        patch.setattr(mirror.drbd, "status", self._status)
+        patch.setattr(mirror.drbd, "run", self._run_tool)
+        patch.setattr(mirror.nfs, "_UNITS", frozenset(self.script.units))
+        patch.setattr(mirror.nfs, "close_sockets", lambda: self._without_nfs.add(current().node))
+        patch.setattr(mirror.handler.Note, "save", lambda note: self._save_note(note))
+        patch.setattr(mirror.handler.Note, "load", self._load_note)
 
     def _start_agent(self, node):
         self._helpers.append(self._reporting.start(node))
@@ -155,7 +180,10 @@ class Mirrored(ServiceSimulation):
     def _storage_of(self, definition):
         if self._has_trouble(DiskWork.NO_LOOKUP):
             raise Unfit("systemctl has timed out")
-        return self._code[current().node].storage.MirrorStorage(definition, ["/dev/drbd0"])
+        return mirror.storage.MirrorStorage(definition, ["/dev/drbd0"])
+
+    def _is_confused(self):
+        return current().node in self._confused
 
     def _has_trouble(self, kind):
         return self._net.now_s < self._trouble_until_s.get((current().node, kind), 0.0)
@@ -257,7 +285,7 @@ class Mirrored(ServiceSimulation):
             if not self._has_handlers or self._has_trouble(DiskWork.BAD_FILE):
                 return
             with Client(self.environment.settings(node)) as client:
-                refusal = self._code[node].handler.answer(client, self._notes[node])
+                refusal = mirror.handler.answer(client, self._notes[node])
             self.environment.say(refusal or "yes")
             if not refusal and connected_s == self.connected_s:
                 self._do(node, kernel.outdate_peer)
@@ -363,7 +391,7 @@ class Mirrored(ServiceSimulation):
             case DiskWork.RESIZE:
                 disk.move_metadata()
             case DiskWork.UPGRADE:
-                self._code[node] = mirror
+                self._confused.discard(node)
                 self._apply_incident(Incident(0.0, node, Care.RELOAD, ("5",)))
             case DiskWork.DOWN:
                 self._taken_down.add(node)
@@ -403,11 +431,11 @@ class Mirrored(ServiceSimulation):
             raise Violation("MR3: the mirror does not heal")
 
 
-def play(incidents, seed=0, old_nodes=()):
+def play(incidents, seed=0, confused=()):
     """Raises Violation."""
     script = Script(tuple(incidents), ("disk", "disk"), stops_s=(0.5,), lease_s=5, seed=seed)
     schedule = Schedule(seed, script.shape, (), script.incidents, False, None, script.has_direct_way, ())
-    return simulate(seed, schedule, partial(Mirrored, script, old_nodes=old_nodes))
+    return simulate(seed, schedule, partial(Mirrored, script, confused=confused))
 
 
 def draw(seed):
@@ -472,5 +500,4 @@ def _draw_disk_work(rng, first_s, last_s):
 if __name__ == "__main__":
     chosen = int(sys.argv[1])
     incidents = draw_maintenance(chosen) if "--maintenance" in sys.argv else draw(chosen)
-    old_nodes = _NODES if "--released" in sys.argv else ()
-    print(*play(incidents, chosen, old_nodes).environment.lines, sep="\n")
+    print(*play(incidents, chosen).environment.lines, sep="\n")

@@ -91,9 +91,6 @@ def test_a_mismatched_or_unknown_id_neither_discards_nor_starts_nor_repairs(node
         ({"mirror_disk_match": "not_named"}, PeerCopy.UNKNOWN),
         ({"mirror_disk_match": "confirmed", "mirror_state": "diskless"}, PeerCopy.UNKNOWN),
         ({"mirror_disk_match": "confirmed", "phase": "ended"}, PeerCopy.UNKNOWN),
-        # Version 0.3.0 reports these two.
-        ({}, PeerCopy.CURRENT),
-        ({"mirror_obstacle": "the only current copy of r0 is on a former disk of db2"}, PeerCopy.UNCONFIRMED),
     ],
 )
 def test_the_peers_report_shows_whether_it_has_the_current_copy(monkeypatch, fields, expected):

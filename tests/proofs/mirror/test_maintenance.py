@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.proofs.checkers.operation import Violation
 from tests.proofs.mirror.simulation import FAILOVER_TO_A_NEW_DISK, DiskWork, Fault, draw_maintenance, play
 from tests.proofs.simulation.runs.managed_services import Care
 from tests.proofs.simulation.runs.plan import Incident, Kind
@@ -36,16 +35,10 @@ def test_a_replaced_disk_stays_the_current_copy_after_a_reload_or_reboot(restart
     assert not times_of(world, "n1", "--discard-my-data")
 
 
-@pytest.mark.release
-def test_the_released_code_overwrites_a_replaced_disk():
-    with pytest.raises(Violation, match="MR1: the only current copy is overwritten"):
-        play([*FAILOVER_TO_A_NEW_DISK, reload(35.0, "n1")], old_nodes=("n0", "n1"))
-
-
-@pytest.mark.parametrize("old_nodes", [pytest.param(("n1",), marks=pytest.mark.release), ("n0", "n1")])
+@pytest.mark.parametrize("confused", [pytest.param(("n1",), marks=pytest.mark.release), ("n0", "n1")])
 @pytest.mark.parametrize("was_reloaded", [False, True], ids=["serving", "about to discard"])
 def test_a_wrong_disk_id_for_the_current_copy_keeps_both_copies_until_the_operator_confirms(
-    old_nodes, was_reloaded
+    confused, was_reloaded
 ):
     incidents = [
         *FAILOVER_TO_A_NEW_DISK,
@@ -54,34 +47,27 @@ def test_a_wrong_disk_id_for_the_current_copy_keeps_both_copies_until_the_operat
     ]
     if was_reloaded:
         incidents += [reload(33.0, "n1"), Incident(38.0, "n1", Fault.DISCONNECT)]
-    world = play(incidents, old_nodes=old_nodes)
+    world = play(incidents, confused=confused)
     assert bool(times_of(world, "n1", "--discard-my-data")) == was_reloaded
     assert writers(world, 50, 80) == (set() if was_reloaded else {"n1"})
     assert world.connected_s > 80
     assert writers(world, 90, 100) == {"n1"}
 
 
-def test_an_upgraded_node_does_not_connect_to_a_released_peer_that_would_discard_the_only_copy():
+def test_a_node_does_not_connect_to_a_peer_that_would_discard_the_only_copy():
     incidents = [
         *FAILOVER_TO_A_NEW_DISK,
         reload(33.0, "n1"),
         Incident(36.0, "all", Kind.CLEAR),
         Incident(70.0, "n1", Fault.ACCEPT),
     ]
-    assert play(incidents, old_nodes=("n1",)).connected_s > 70
+    assert play(incidents, confused=("n1",)).connected_s > 70
 
 
 def test_an_upgrade_corrects_a_wrong_saved_disk_id():
     upgrade = Incident(13.0, "n1", DiskWork.UPGRADE)
-    world = play([*FAILOVER_TO_A_NEW_DISK, upgrade, reload(35.0, "n1")], old_nodes=("n0", "n1"))
+    world = play([*FAILOVER_TO_A_NEW_DISK, upgrade, reload(35.0, "n1")], confused=("n0", "n1"))
     assert writers(world, 40, 50) == {"n1"}
-
-
-@pytest.mark.parametrize("old_node", ["n0", "n1"])
-def test_a_pair_of_mixed_versions_fails_over_and_resolves_its_split_brain(old_node):
-    world = play(FAILOVER_TO_A_NEW_DISK[1:], old_nodes=(old_node,))
-    assert writers(world, 40, 50) == {"n1"}
-    assert times_of(world, "n0", "--discard-my-data")
 
 
 @pytest.mark.parametrize(

@@ -219,10 +219,10 @@ class MirrorRuns(Runs):
     """Simulates these incidents on a mirrored disk."""
 
     seed: int = 0
-    old_nodes: tuple[str, ...] = ()
+    confused: tuple[str, ...] = ()
 
     def play(self) -> None:
-        mirror_simulation.play(self.schedule, self.seed, self.old_nodes)
+        mirror_simulation.play(self.schedule, self.seed, self.confused)
 
 
 @dataclass(frozen=True)

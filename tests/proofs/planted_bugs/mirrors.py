@@ -1,14 +1,18 @@
 """A bug for each trap of a mirrored disk."""
 
-from functools import cache
-
 from polity_cli.services.units.resources.removal import Removal
-from polity_cli.services.units.storage.mirror import marks, nfs, peer, rules
+from polity_cli.services.units.storage.mirror import marks, nfs, rules
 from polity_cli.services.units.storage.mirror.keeper import MirrorController
-from polity_cli.services.units.storage.mirror.rules import Current, PeerCopy
+from polity_cli.services.units.storage.mirror.rules import Current
 from polity_cli.services.units.storage.mirror.storage import MirrorStorage
 from tests.proofs.mirror import model, pair
-from tests.proofs.mirror.simulation import FAILOVER_TO_A_NEW_DISK, DiskWork, Fault, draw_maintenance
+from tests.proofs.mirror.simulation import (
+    FAILOVER_TO_A_NEW_DISK,
+    DiskWork,
+    Fault,
+    confuse_disks,
+    draw_maintenance,
+)
 from tests.proofs.planted_bugs.checks import MirrorModel, MirrorRuns
 from tests.proofs.planted_bugs.registry import bug
 from tests.proofs.simulation.runs.managed_services import Act, Care
@@ -156,23 +160,14 @@ _RELOAD_WITH_A_NEW_DISK = (*FAILOVER_TO_A_NEW_DISK, Incident(33.0, "n1", Care.RE
 
 @bug(MirrorRuns(tuple(draw_maintenance(94)), "MR1", seed=94), MirrorRuns(_RELOAD_WITH_A_NEW_DISK, "MR1"))
 def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
-    """This is the data loss of version 0.3.0."""
-    seen_by = marks.Mark.seen_by
-
-    def seen_as_other(mark, copy):
-        current = seen_by(mark, copy)
-        return Current.OTHER if current is Current.UNCONFIRMED else current
-
-    patch.setattr(MirrorController, "_read_disk_id", cache(MirrorController._read_disk_id))
-    patch.setattr(marks.Mark, "seen_by", seen_as_other)
-    patch.setattr(peer, "copy_on", lambda *_: PeerCopy.CURRENT)
+    confuse_disks(patch, lambda: True)
 
 
 @bug(
     MirrorRuns(
         (*_RELOAD_WITH_A_NEW_DISK, Incident(36.0, "all", Kind.CLEAR), Incident(70.0, "n1", Fault.ACCEPT)),
         "MR1",
-        old_nodes=("n1",),
+        confused=("n1",),
     )
 )
 def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
@@ -188,7 +183,7 @@ def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
             Incident(70.0, "n1", Fault.ACCEPT),
         ),
         "MR1",
-        old_nodes=("n1",),
+        confused=("n1",),
     )
 )
 def a_pending_discard_survives_the_upgrade(patch):

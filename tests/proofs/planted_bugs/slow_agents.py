@@ -8,7 +8,6 @@ from math import inf
 from textwrap import dedent
 from typing import ClassVar
 
-from polity_cli.core.client import queries
 from polity_cli.core.client.broadcast import Broadcaster
 from polity_cli.core.election import take_over
 from polity_cli.core.operations import holder_notes, holder_probe, voter_list, waiters
@@ -82,11 +81,6 @@ def a_read_of_a_queue_does_not_wait_for_the_agent(patch):
 @bug(SlowAgents("SA1", scenarios.agents_are_slow_during_reads))
 def a_waiter_has_no_time_for_its_slow_agent(patch):
     patch.setattr(seats, "is_patient", lambda _: False)
-
-
-@bug(SlowAgents("SA2", scenarios.agents_hang_during_reads))
-def a_silent_agent_is_taken_for_old_voters(patch):
-    patch.setattr(queries, "wait_until_s", lambda *_: 0.0)
 
 
 @bug(SlowAgents("SA1", scenarios.a_loser_describes_the_holder))

@@ -38,7 +38,6 @@ def add_up_faults(health, *arguments, **options):
     return after._replace(unable={**health.unable, **after.unable})
 
 
-MIXED = "relapses_next_to_the_previous_release"
 BUGS = {
     "trusts Serf": (policy, "next_change", with_facts(unable={}), "agents_die", "N8"),
     "swaps early": (policy, "UNABLE_GRACE_S", 60, "short_faults", "N8"),
@@ -51,8 +50,6 @@ BUGS = {
     "ignores settings": (policy, "next_change", ignore_settings, "explicit_setting", "N8"),
     "no probation": (policy, "next_change", with_facts(on_probation=frozenset()), "relapses", "N9"),
     "endless probation": (voter_health, "PROBATION_S", inf, "relapses", "N6"),
-    "fights older agents": (policy, "next_change", with_facts(has_older_agent=False), MIXED, "N9"),
-    "yields to older agents": (policy, "PROBATION_S", inf, MIXED, "N8"),
 }
 
 

@@ -24,8 +24,8 @@ def only_adds(voters, nodes, *arguments, **options):
 
 
 BUGS = {
-    "0.4.0 in a refresh": (policy, "next_change", simulation.released_policy, "refresh", "N2"),
-    "0.4.0 in a scale-in": (policy, "next_change", simulation.released_policy, "scaling", "N2"),
+    "permanent in a refresh": (policy, "next_change", simulation.permanent_policy, "refresh", "N2"),
+    "permanent in a scale-in": (policy, "next_change", simulation.permanent_policy, "scaling", "N2"),
     "no limit": (policy, "next_change", with_settings(max_voters=100), "refresh", "N2"),
     "no grace period": (policy, "next_change", with_settings(leave_grace_s=10), "staged_shutdown", "N5"),
     "ignores drains": (policy, "next_change", with_facts(drained=frozenset()), "flapping", "N3"),
@@ -34,7 +34,7 @@ BUGS = {
     "drains lapse early": (policy, "DRAINED_GRACE_S", 60, "terminated_while_drained", "N3"),
     "ignores reboots": (policy, "next_change", with_facts(rebooting=frozenset()), "rolling_reboot", "N3"),
     "ignores leaves": (policy, "next_change", with_facts(leaving=frozenset()), "simultaneous_leaves", "N2"),
-    "always trims": (policy, "next_change", with_facts(may_trim=True), "mixed_versions", "N3"),
+    "always trims": (policy, "next_change", with_facts(may_trim=True), "chosen_list", "N3"),
     "never trims": (policy, "next_change", with_facts(may_trim=False), "refresh", "N2"),
     "never swaps": (policy, "_use_spares", only_adds, "refresh", "N2"),
     "keeps the dead": (policy, "_remove_dead", lambda voters, dead: voters, "scaling", "N2"),

@@ -7,9 +7,8 @@
 from polity_cli.core.membership import policy
 from polity_cli.core.membership.policy import nodes_of
 from polity_cli.core.membership.voter_health import CHECK_EVERY_S, NO_FINDINGS
-from tests.proofs.simulation.voter_list import SETTINGS, World, previous_policy
+from tests.proofs.simulation.voter_list import SETTINGS, World
 from tests.proofs.simulation.voter_placement import check_spread
-from tests.support.releases import BEFORE_PROBATIONS
 
 SWAP_S = 170
 """Two minutes, the checks before and after them, and the change."""
@@ -21,8 +20,6 @@ class FaultyWorld(World):
         self.broken_at = {}
         """The nodes whose agents do nothing, each with the time at which that began."""
         self.broken_link = set()
-        self.older = set()
-        """The nodes that run 0.6.0."""
         self._health = {}
         self._checked_at = {}
         super().__init__(rng, size, **options)
@@ -40,7 +37,7 @@ class FaultyWorld(World):
         for _ in range(seconds):
             for machine in self.up:
                 is_due = (self.now + machine.address) % CHECK_EVERY_S == 0
-                if is_due and machine.name not in (*self.broken_at, *self.older):
+                if is_due and machine.name not in self.broken_at:
                     self._check_voters(machine.name)
             super().run(1)
 
@@ -72,12 +69,10 @@ class FaultyWorld(World):
             unable=self._health.get(observer.name, NO_FINDINGS).unable,
             heard=frozenset(responding.keys() - reached.keys()),
             on_probation=frozenset(name for report in reports for name in report.on_probation(self.listed)),
-            has_older_agent=not self.older.isdisjoint(reached),
         )
 
     def _decide(self, machine, facts):
-        decide = previous_policy(BEFORE_PROBATIONS) if machine.name in self.older else policy.next_change
-        return decide(facts, self.settings)
+        return policy.next_change(facts, self.settings)
 
     def _check_removals(self, machine, facts, target):
         super()._check_removals(machine, facts._replace(responding=self.responding()), target)
@@ -88,7 +83,6 @@ class FaultyWorld(World):
 
 def agents_die(rng):
     world = FaultyWorld(rng, rng.randint(7, 9))
-    world.older = set(world.some_voters(rng.randint(0, 2)))
     for name in world.some_voters(2):
         world.disable(name)
         world.run(rng.randint(0, 150))
@@ -155,30 +149,20 @@ def explicit_setting(rng):
     assert (name in world.listed) == (limit_s is None), "N8: the setting was ignored"
 
 
-def relapses(rng, older=0):
+def relapses(rng):
     """The only node of a zone fails repeatedly, and zone balancing wants it to vote."""
     world = FaultyWorld(rng, 6, zones="aaabbc")
     name = world.up[-1].name
-    world.older = set(rng.sample(sorted(world.listed - {name}), older))
     epoch = world.record.epoch
     for _ in range(3):
         world.disable(name)
         world.run(SWAP_S + rng.randint(0, 60))
         world.broken_at.clear()
         world.run(rng.randint(20, 120))
-    # Each change takes two epochs. An older agent moves the vote back once.
-    assert world.record.epoch == epoch + (4 if older else 2), "N9: the vote moves back and forth"
-    if older:
-        world.disable(name)
-        world.run(960)
-        assert name not in world.listed, "N8: a voter was not replaced"
-    else:
-        world.run(900)
-        check_spread(world)
-
-
-def relapses_next_to_the_previous_release(rng):
-    relapses(rng, older=rng.randint(1, 2))
+    # Each change takes two epochs.
+    assert world.record.epoch == epoch + 2, "N9: the vote moves back and forth"
+    world.run(900)
+    check_spread(world)
 
 
 SCENARIOS = (
@@ -190,5 +174,4 @@ SCENARIOS = (
     protected_voters,
     explicit_setting,
     relapses,
-    relapses_next_to_the_previous_release,
 )

@@ -16,13 +16,9 @@ the second needs a quorum of both lists. The checked properties are:
 """
 
 import random
-import runpy
-import tempfile
 from collections import Counter
 from dataclasses import dataclass, field
-from functools import cache
 from itertools import combinations
-from pathlib import Path
 
 from polity_cli.core.config.settings import ReconcileSettings
 from polity_cli.core.consensus.quorum import QuorumPercentage
@@ -31,14 +27,13 @@ from polity_cli.core.consensus.voter_list import Enrolled, first_record
 from polity_cli.core.membership import policy, readiness
 from polity_cli.core.membership.placement import NodePosition
 from polity_cli.core.membership.policy import Absence, VoterFacts, failures_tolerated, next_change, nodes_of
-from tests.support.releases import BEFORE_ZONES, exported, respelled
 
 SETTINGS = ReconcileSettings(leave_grace_s=200)
 """A shorter grace period saves simulated time. It is not marked as explicit."""
 
 
-def released_policy(facts, settings):
-    """The rules of 0.4.0, which treat every voter as permanent."""
+def permanent_policy(facts, settings):
+    """A faulty policy, which treats every voter as permanent."""
     limits = {"left": settings.leave_grace_s, "failed": settings.strike_failed_after_s or float("inf")}
     gone = {node for node, absence in facts.absent.items() if absence.seconds >= limits[absence.status]}
     eligible = set(facts.candidates) - (facts.drained - nodes_of(facts.voters))
@@ -53,23 +48,10 @@ def with_facts(**changed):
     return lambda facts, settings: next_change(facts._replace(**changed), settings)
 
 
-@cache
-def previous_policy(release=BEFORE_ZONES):
-    """Return the policy of a release, by default 0.5.0, from its source."""
-    with tempfile.TemporaryDirectory() as folder:
-        source = exported(release, Path(folder)) / "polity_cli/membership/policy.py"
-        source.write_text(respelled(source.read_text()))
-        return runpy.run_path(str(source))["next_change"]
-
-
 @dataclass(eq=False)
 class Machine:
     name: str
     voter: bytes
-    is_old: bool
-    """Whether it runs 0.4.0."""
-    is_previous: bool
-    """Whether it runs 0.5.0."""
     zone: str
     address: int
     status: str = "alive"
@@ -82,17 +64,9 @@ class Machine:
     returned_at: dict = field(default_factory=dict)
     """When this node, as a voter, last saw each other node come back."""
 
-    @property
-    def policy(self):
-        if self.is_old:
-            return released_policy
-        return previous_policy() if self.is_previous else policy.next_change
-
 
 class World:
-    def __init__(
-        self, rng, size, *, old=0, previous=0, min_votes=2, automatic=True, zones=(), shows_zones=True
-    ):
+    def __init__(self, rng, size, *, min_votes=2, automatic=True, zones=(), shows_zones=True):
         self.rng = rng
         self.now = 0
         self.machines = {}
@@ -103,9 +77,7 @@ class World:
         self._automatic = automatic
         self._detection_s = rng.randint(1, 7)
         for number in range(size):
-            self.launch(
-                is_old=number < old, is_previous=number < previous, zone=zones[number] if zones else ""
-            )
+            self.launch(zone=zones[number] if zones else "")
         voters = [Enrolled(machine.voter, machine.name) for machine in self.up]
         self.record = first_record(b"a polity", voters, QuorumPercentage(0.5, min_votes))
         self.run(10)
@@ -118,11 +90,11 @@ class World:
     def listed(self):
         return {entry.node for entry in self.record.voters}
 
-    def launch(self, name=None, *, is_old=False, is_previous=False, zone=""):
+    def launch(self, name=None, *, zone=""):
         name = name or f"i-{self.rng.getrandbits(32):08x}"
         voter = self.rng.randbytes(8)
         address = int.from_bytes(zone.encode() + voter[:1])  # each zone has a subnet
-        self.machines[name] = Machine(name, voter, is_old, is_previous, zone, address)
+        self.machines[name] = Machine(name, voter, zone, address)
 
     def critical_zones(self, voters, positions=None):
         """Return the zones whose loss ends the quorum of these voters, in truth or by `positions`."""
@@ -167,8 +139,8 @@ class World:
                     if self.now - machine.last_seen.get(name, self.now) > self._detection_s:
                         machine.returned_at[name] = self.now
                 machine.last_seen.update(dict.fromkeys(visible, self.now))
-            self.share_memory([machine for machine in up if machine.name in listed and not machine.is_old])
-            if active := [machine for machine in up if machine.name in listed or machine.is_old]:
+            self.share_memory([machine for machine in up if machine.name in listed])
+            if active := [machine for machine in up if machine.name in listed]:
                 self._act(self.rng.choice(active))
 
     def share_memory(self, voters):
@@ -194,11 +166,11 @@ class World:
         assert failures_tolerated(target, responding) >= 0, "N1: the new list has no quorum"
         if not (target.n == 1 and machine.has_waited_for_spare):
             self._check_removals(machine, facts, target)
-        assert (facts.voters.n, target.n) != (1, 2) or machine.is_previous, "N7: a second voter was added"
+        assert (facts.voters.n, target.n) != (1, 2), "N7: a second voter was added"
         self.record = self.record.joint_with(target)
 
     def _decide(self, machine, facts):
-        return machine.policy(facts, SETTINGS)
+        return policy.next_change(facts, SETTINGS)
 
     def _check_removals(self, machine, facts, target):
         removed = self.listed - nodes_of(target) - facts.leaving
@@ -212,13 +184,12 @@ class World:
             before = self.critical_zones(self.listed, facts.positions)
             after = self.critical_zones(nodes_of(target), facts.positions)
             assert after < before, "N3: a responding voter was removed"
-        if target.n < facts.voters.n and not machine.is_old:
+        if target.n < facts.voters.n:
             assert target.n >= 3, "N4: fewer than three voters remain"
             assert target.may_fail, "N4: the new list needs every voter"
 
     def _position(self, machine):
-        is_shown = self._shows_zones and not machine.is_previous
-        return NodePosition(machine.zone if is_shown else "", machine.address)
+        return NodePosition(machine.zone if self._shows_zones else "", machine.address)
 
     def _facts(self, observer, responding):
         absent = {}
@@ -228,17 +199,16 @@ class World:
             if seconds >= 0:
                 absent[name] = Absence("left" if has_left else "failed", seconds)
         known = [self.machines[name] for name in observer.last_seen]
-        has_old_agent = any(self.machines[name].is_old for name in responding)
         return VoterFacts(
             self.record.current,
             responding,
             candidates=sorted(name for name in responding if self.machines[name].has_tag),
             absent=absent,
-            replaceable=frozenset(machine.name for machine in known if not machine.is_old) - self.permanent,
+            replaceable=frozenset(machine.name for machine in known) - self.permanent,
             leaving=frozenset(machine.name for machine in known if machine.is_leaving),
             drained=frozenset(self.drained),
             rebooting=frozenset(self.rebooting),
-            may_trim=self._automatic and self.record.epoch == 1 and not has_old_agent,
+            may_trim=self._automatic and self.record.epoch == 1,
             may_shrink_to_one=observer.has_waited_for_spare,
             positions={machine.name: self._position(machine) for machine in known},
             returned={name: self.now - at for name, at in observer.returned_at.items()},
@@ -303,7 +273,7 @@ def forgotten_voter(rng):
 
 def terminated_while_drained(rng):
     """Termination hooks run out of time, so nobody undrains their nodes."""
-    world = World(rng, rng.randint(3, 6), previous=rng.randint(0, 1))
+    world = World(rng, rng.randint(3, 6))
     for _ in range(rng.randint(1, 3)):
         machine = world.machines[rng.choice(sorted(world.listed & world.responding().keys()))]
         world.drained.add(machine.name)
@@ -390,19 +360,12 @@ def staged_shutdown(rng):
     world.check_settled(7, after_s=40)
 
 
-def mixed_versions(rng):
-    size = rng.randint(5, 9)
-    world = World(rng, size, old=rng.randint(1, 3))
-    assert world.record.epoch == 1, "N2: the list was trimmed, although older agents undo that"
-    world.launch()
-    world.leave([rng.choice([machine for machine in world.up if not machine.is_old])])
-    assert len(world.up) == size, "N2: a node cannot leave"
-    world.lose(rng.choice([machine for machine in world.up if not machine.is_old]))
-    world.check_settled(size)
-    for machine in world.up:
-        machine.is_old = False
-        world.run(5)
-    world.check_settled(size, after_s=10)
+def chosen_list(rng):
+    """The operator has chosen the voters, so the list is not trimmed."""
+    size = rng.randint(6, 9)
+    world = World(rng, size, automatic=False)
+    world.run(60)
+    assert len(world.listed) == size, "N3: a chosen list was trimmed"
 
 
 SCENARIOS = (
@@ -415,7 +378,7 @@ SCENARIOS = (
     partitions,
     simultaneous_leaves,
     staged_shutdown,
-    mixed_versions,
+    chosen_list,
 )
 
 

@@ -38,30 +38,18 @@ def zones_start_in_turn(rng):
     check_spread(world)
 
 
-def zone_outages(rng, previous=0):
-    world = World(rng, 9, zones=rng.sample("abc" * 3, 9), previous=previous)
+def zone_outages(rng):
+    world = World(rng, 9, zones=rng.sample("abc" * 3, 9))
     for zone in rng.sample("abc", 2):
-        if previous:
-            world.check_settled(after_s=SETTLE_S)
-        else:
-            check_spread(world)
+        check_spread(world)
         set_reachable(world, zone, False)
         world.run(rng.choice([5, 30]))
         set_reachable(world, zone, True)
-    for machine in world.up:
-        machine.is_previous = False
-        world.run(rng.randint(0, 5))
     check_spread(world)
-
-
-def zones_next_to_the_previous_release(rng):
-    zone_outages(rng, previous=rng.randint(1, 5))
 
 
 def flapping_zone(rng):
     world = World(rng, 9, zones="abc" * 3)
-    for machine in rng.sample(world.up, rng.randint(0, 2)):
-        machine.is_previous = True
     epoch = world.record.epoch
     for _ in range(6):
         set_reachable(world, "c", False)
@@ -71,8 +59,6 @@ def flapping_zone(rng):
         world.run(rng.randint(1, 45))
     # Each change takes two epochs, and the zone has at most two voters to replace.
     assert world.record.epoch <= epoch + 4, "N2: the votes follow a flapping zone"
-    for machine in world.up:
-        machine.is_previous = False
     check_spread(world)
 
 
@@ -105,24 +91,10 @@ def group_of_one(rng):
         assert len(world.listed) == 1, "N7: both of two nodes are needed"
 
 
-def group_of_one_with_the_previous_release(rng):
-    """The older agent makes the second node a voter, which can still leave."""
-    world = World(rng, 1, min_votes=1, automatic=False, previous=1)
-    (first,) = world.up
-    world.launch()
-    world.check_settled(2, after_s=10)
-    assert len(world.listed) == 2
-    world.leave(world.up[1:])
-    assert world.up == [first], "N7: a node cannot leave"
-    world.check_settled(1, after_s=10)
-
-
 SCENARIOS = (
     zones_start_in_turn,
     zone_outages,
-    zones_next_to_the_previous_release,
     flapping_zone,
     subnets_without_zones,
     group_of_one,
-    group_of_one_with_the_previous_release,
 )

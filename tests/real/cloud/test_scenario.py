@@ -2,12 +2,11 @@
 
 import pytest
 
-from tests.real.cloud.checkers import Violation
 from tests.real.cloud.fleet import Fleet
 from tests.real.cloud.group import Group
 from tests.real.cloud.scenario import draw, take_step
 from tests.real.cloud.steps import STEPS, WEIGHTS
-from tests.support.releases import BEFORE_ZONES, ROOT, exported
+from tests.support.releases import ROOT
 
 
 def play(folder, names, *, limit_s, source=ROOT):
@@ -36,19 +35,3 @@ def test_a_group_keeps_electing_through_its_life(tmp_path):
     names = ["first-failure", "lock", "blue-green", "killed-hook", "majority-loss", "returning-disk"]
     group = play(tmp_path, names, limit_s=180)
     assert group.history.predecessor, "the run should include a rescue"
-
-
-@pytest.mark.serf
-@pytest.mark.release
-@pytest.mark.parametrize(
-    ("names", "finding"),
-    [
-        (["first-failure"], "F4: elections do not resume.*bootstrap"),
-        (["blue-green-without-hook"], "F4: the error recommends a rescue.*is not one of the voters"),
-        (["lock", "scale-to-zero", "returning-disk"], "F4: elections do not resume.*two separate"),
-        (["single"], "F9: the vote can move.*needs a spare"),
-    ],
-)
-def test_the_operator_finds_the_faults_of_an_earlier_release(tmp_path, names, finding):
-    with pytest.raises(Violation, match=f"(?s){finding}"):
-        play(tmp_path, names, limit_s=45, source=exported(BEFORE_ZONES, tmp_path))

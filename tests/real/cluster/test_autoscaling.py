@@ -1,7 +1,6 @@
 """Real Serf agents with `polity agent --vote` keep electing while nodes come and go."""
 
 import shutil
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -24,7 +23,6 @@ from tests.real.cluster.autoscaling import (
 )
 from tests.real.cluster.commands import NO, NO_QUORUM, OK, UNFIT, ask, ask_all, describe, ok
 from tests.real.cluster.runs import pid_in, running
-from tests.support.releases import BEFORE_SPARES, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 IN_A_CLUSTER = "[0-9a-f]{8}"
@@ -228,22 +226,3 @@ def test_the_voters_of_a_second_cluster_are_not_mistaken_for_spares(group, clust
     wait_for_agents(second, IN_A_CLUSTER)
     first["n1"].join([second["m1"].bind_addr])
     wait_for(lambda: ask(first["n1"], "elect", "report").code == UNFIT, TIMEOUT_S, "the error")
-
-
-@pytest.mark.release
-def test_a_node_leaves_next_to_an_older_agent_which_becomes_replaceable_when_upgraded(cluster, tmp_path):
-    made = cluster(6, **OPTIONS | {"env": {"POLITY_TEND": "1"}})
-    n1, *_, n5, n6 = made.nodes
-    wait_for_agents(made)
-    n6.kill_voter()
-    with n6.serf() as serf:
-        serf.tags(delete=["polity-auto"])
-    replace_agent(n6, exported(BEFORE_SPARES, tmp_path))
-    wait_for(lambda: "n6 can be reached" in n1.polity("doctor").stdout, TIMEOUT_S, "the older agent")
-    ok(ask(n1, "elect", "report"))
-    ok(ask(n5, "leave"))
-    time.sleep(20)  # the older agent's turn to add n5 again
-    assert (voters_of(n1), record_of(n1).epoch) == ({"n1", "n2", "n3", "n4", "n6"}, 3)
-    n6.kill_voter()
-    n6.start_voter()
-    wait_for(lambda: ask(n6, "leave").code == OK, TIMEOUT_S, "n6 to become replaceable")

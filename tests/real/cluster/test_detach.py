@@ -72,9 +72,9 @@ def on_terminal(node, *args):
 
 
 @contextmanager
-def release(node, commit, folder):
+def latest_release(node, folder):
     settings = node.settings
-    releases.use(node, releases.exported(commit, folder))
+    releases.use(node, releases.exported(releases.LATEST, folder))
     yield
     node.settings = settings
 
@@ -153,22 +153,6 @@ def test_a_stopping_or_killed_agent_is_replaced(node):
     detach(node)
 
 
-def test_the_duplicate_of_an_agent_without_a_presence_socket_exits_when_serf_returns(node, tmp_path):
-    with ExitStack() as stack:
-        with release(node, releases.BEFORE_DETACH, tmp_path):
-            old = stack.enter_context(node.popen("agent", "--vote"))
-        wait_until_voting(node)
-        assert detach(node) == old.pid
-        assert node.polity(*STOP).returncode == UNFIT
-        node.kill_serf()
-        assert node.polity(*DETACH).returncode == 0
-        assert len(agents(node)) == 2
-        node.start()
-        wait_for(lambda: agents(node) == {old.pid}, 90, "the duplicate to exit")
-        assert "already running" in log_of(node).read_text()
-        wait_until_voting(node)
-
-
 def test_an_agent_at_another_address_does_not_count_after_the_file_is_corrected(node, tmp_path):
     config = tmp_path / "polity.toml"
     env = node.env | {"SERF_RPC_ADDR": "", "POLITY_CONFIG": str(config)}
@@ -212,8 +196,8 @@ def test_another_state_directory_is_reported_to_cron_too(node, tmp_path):
     assert "journalctl" not in node.polity("doctor").stdout
 
 
-def test_an_older_agent_can_be_stopped_without_serf_and_its_leave_lasts(node, tmp_path):
-    with release(node, releases.BEFORE_STOP, tmp_path):
+def test_an_agent_of_the_latest_release_can_be_stopped_without_serf_and_its_leave_lasts(node, tmp_path):
+    with latest_release(node, tmp_path):
         pid = detach(node)
     wait_until_voting(node)
     assert detach(node) == pid
@@ -395,8 +379,8 @@ def test_a_reload_reports_a_missing_agent_and_a_rejected_file(node, tmp_path):
 
 
 @pytest.mark.release
-def test_an_agent_of_an_older_version_is_not_reloaded(node, tmp_path):
-    with release(node, releases.BEFORE_KNOWN_LOCKS, tmp_path):
+def test_an_agent_of_the_latest_release_is_not_reloaded(node, tmp_path):
+    with latest_release(node, tmp_path):
         detach(node)
     ok(ask(node, "found", "--expect", "1", "--wait"))
     done = node.polity("agent", "--reload")

@@ -14,7 +14,6 @@ from polity_cli.devcluster import wait_for
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.real.cluster.runs import end, running
 from tests.support.forked_commands import run_on
-from tests.support.releases import BEFORE_HEARTBEATS, exported, use
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -298,10 +297,9 @@ def test_a_drain_through_the_library_applies_to_the_programs_holds(cluster, tmp_
 
 @pytest.mark.alone
 @pytest.mark.release
-def test_hooks_move_a_service_and_a_standby_of_an_earlier_version_takes_it(cluster, tmp_path):
+def test_hooks_move_a_service_to_a_standby(cluster, tmp_path):
     n1, n2, n3 = cluster(3, voters="hook").nodes
     assert run_on(n1, "found", "--expect", "3", "--min-votes", "2", "--wait").returncode == 0
-    use(n2, exported(BEFORE_HEARTBEATS, tmp_path))
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web", "--lease", "40")
         work.stand_by(n2, "web", "--lease", "40")

@@ -19,7 +19,7 @@ from tests.real.cluster.autoscaling import (
 )
 from tests.real.cluster.commands import OK, UNFIT, ask, ask_all, describe, ok
 from tests.real.cluster.runs import pid_in, running
-from tests.support.releases import BEFORE_ZONES, LATEST, exported, replace_agent
+from tests.support.releases import LATEST, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 RESCUE = "voters", "rescue", "--i-know-that-decisions-may-be-lost"
@@ -208,24 +208,6 @@ def test_a_non_voter_runs_the_rescue_and_gives_its_vote_up_again(group):
         wait_for_voters(made["n4"], "n4 n5 n6")
         wait_until_restored(made["n4"])
         assert won_term(n7, "report") > TERM_JUMP
-
-
-@pytest.mark.release
-def test_the_ledger_of_an_older_agent_is_used_and_that_node_is_dissolved_by_hand(group, tmp_path):
-    made = group(2)
-    n1, _, _, n4, n5 = made.nodes
-    n1.kill_voter()
-    replace_agent(n1, exported(BEFORE_ZONES, tmp_path))
-    wait_for(lambda: n1.voter_log.read_text().count("voting as n1") == 2, TIMEOUT_S, "the older agent")
-    lose(made, "n2", "n3")
-    done = ask(n4, *RESCUE)
-    ok(done)
-    assert (done.data["left_out"], done.data["roles"][0]["holder"]) == (["n1"], "n1")
-    wait_until_followed(n4, n5)
-    assert ask(n1, "dissolve", "--yes").data["outcome"] == "dissolved"
-    wait_until_restored(n4)
-    lose(made, "n4")
-    assert won_term(n1, "unknown") > TERM_JUMP
 
 
 @pytest.mark.release

@@ -21,7 +21,6 @@ from tests.real.cluster.runs import end, pid_in, running
 from tests.support import hooks
 from tests.support.disks import stall, stallable, unstall
 from tests.support.needs import demand
-from tests.support.releases import BEFORE_HEARTBEATS, BEFORE_TAKE_OVER, ROOT, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 LEASE_S = 4
@@ -139,20 +138,10 @@ def test_a_service_survives_stopped_reloaded_or_killed_agents_even_alongside_a_h
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(
-    ("start_program", "commit"),
-    [(hooks.add_hook, None), (hooks.add_hook, BEFORE_HEARTBEATS), (replace_agent, BEFORE_TAKE_OVER)],
-)
-def test_programs_that_cannot_see_in_memory_heartbeats_still_honour_their_leases(
-    nodes, tmp_path, start_program, commit
-):
-    """The holder's node stands still, and its successor asks only programs that never heard a beat.
-
-    Each program needs a holder of its own, because the bound ends within a minute of the last beat.
-    """
+def test_hooks_honour_the_leases_that_agents_renew_in_memory(nodes):
+    """The holder's node stands still, and its successor asks only hooks, which never heard a heartbeat."""
     n1, n2, n3 = nodes
-    source = exported(commit, tmp_path) if commit else ROOT
-    name = f"covered-by-{commit or 'this-version'}"
+    name = "covered"
     role = f"{name}-0"
     with ExitStack() as stack:
         stack.enter_context(holds(n1, name, 1, LEASE_S))
@@ -162,7 +151,7 @@ def test_programs_that_cannot_see_in_memory_heartbeats_still_honour_their_leases
             stack.callback(node.kill_voter)
         n1.pause()
         for node in (n2, n3):
-            start_program(node, source)
+            hooks.add_hook(node)
         wait_for(lambda: ask(n2, "recall", role).code in (OK, VACANT), 60, "the recall")
         successor = stack.enter_context(running(n2, role, "--", "true"))
         said = ""

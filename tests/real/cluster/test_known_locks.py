@@ -19,7 +19,6 @@ from tests.real.cluster.holds import role as role
 from tests.real.cluster.holds import waiting
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, Workload, configured, told
 from tests.real.cluster.runs import end, running
-from tests.support.releases import BEFORE_KNOWN_LOCKS, exported, use
 
 pytestmark = pytest.mark.slow
 
@@ -110,20 +109,14 @@ def test_a_pause_gets_its_turn_between_workers_that_never_rest(polities, role):
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("is_old", [False, True], ids=["current", "older-release"])
-def test_a_drain_waits_for_a_command_with_a_timeout_if_its_node_reports_it(cluster, tmp_path, is_old):
+def test_a_drain_waits_for_a_command_with_a_timeout_if_its_node_reports_it(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
-    if is_old:
-        use(n1, exported(BEFORE_KNOWN_LOCKS, tmp_path))
-        n1.kill_voter()
-        n1.start_voter()
     with Workload(tmp_path, n3) as work:
         command = work.job(n1, "migration", "--wait-for", "600")
         work.stand_by(n2, "migration", "--wait-for", "600")
-        if not is_old:
-            n1.kill_voter()
-            n1.start_voter()
-            assert "migration is still running" in str(told(n3, "drain", "n1", "--timeout", "12")[1])
-            work.finish()
+        n1.kill_voter()
+        n1.start_voter()
+        assert "migration is still running" in str(told(n3, "drain", "n1", "--timeout", "12")[1])
+        work.finish()
         assert told(n3, "drain", "n1")[0] == 0
-        assert end(command)[0] == (122 if is_old else 0)
+        assert end(command)[0] == 0

@@ -13,7 +13,7 @@ from tests.real.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, 
 from tests.real.cluster.commands import NO, ask, ok
 from tests.real.cluster.maintenance import Workload, line_of
 from tests.real.cluster.runs import end, running
-from tests.support.releases import BEFORE_PROBATIONS, BEFORE_ZONES, exported, replace_agent
+from tests.support.releases import LATEST, exported, replace_agent
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -81,9 +81,9 @@ def test_a_service_that_fails_elsewhere_cancels_the_leave(nodes):
 
 
 @pytest.mark.release
-def test_a_node_leaves_beside_an_older_release_and_returns_when_its_agent_restarts(nodes, tmp_path):
+def test_a_node_leaves_beside_the_latest_release_and_returns_when_its_agent_restarts(nodes, tmp_path):
     n1, n2, *_ = nodes
-    source = exported(BEFORE_ZONES, tmp_path)
+    source = exported(LATEST, tmp_path)
     for node in nodes[1:]:
         replace_agent(node, source)
     ok(ask(n1, "leave", "--drain"))
@@ -95,7 +95,7 @@ def test_a_node_leaves_beside_an_older_release_and_returns_when_its_agent_restar
         assert "polity-leave" not in tags_of(serf, "n1")
 
 
-def test_old_locks_are_not_listed_and_older_voters_still_allow_a_leave(nodes, tmp_path):
+def test_old_locks_are_not_listed_and_do_not_prevent_a_leave(nodes):
     n1, n2, *_ = nodes
     with session_on(n1) as session:
         for number in range(20):
@@ -106,8 +106,5 @@ def test_old_locks_are_not_listed_and_older_voters_still_allow_a_leave(nodes, tm
             TIMEOUT_S,
             "a list without the old locks",
         )
-    source = exported(BEFORE_PROBATIONS, tmp_path)
-    for node in nodes[2:]:
-        replace_agent(node, source)
     assert ask(n1, "leave", "--drain", "--wait").data["released"] == ["report"]
     wait_for_voters(n2, "n2 n3 n4")

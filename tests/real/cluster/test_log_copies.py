@@ -7,7 +7,7 @@ import pytest
 from polity_cli.devcluster import wait_for
 from tests.real.cluster.autoscaling import OPTIONS, TIMEOUT_S, wait_for_agents, wait_for_voters
 from tests.real.cluster.commands import ask, ask_all, ok
-from tests.support.releases import BEFORE_ZONES, exported, install
+from tests.support.releases import LATEST, exported, install
 
 pytestmark = pytest.mark.slow
 
@@ -50,9 +50,9 @@ def test_the_log_survives_when_five_voters_leave_at_once(cluster):
         assert {(entry["term"], entry["seen"]) for entry in log} <= times
 
 
-def test_a_new_voter_copies_the_log_from_a_release_without_log_copies(cluster, tmp_path):
+def test_a_new_voter_copies_the_log_from_the_latest_release(cluster, tmp_path):
     made = cluster(3, **OPTIONS)
-    source = exported(BEFORE_ZONES, tmp_path)
+    source = exported(LATEST, tmp_path)
     for node in made.nodes:
         install(node, source)
     wait_for_agents(made)

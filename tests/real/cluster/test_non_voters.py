@@ -13,7 +13,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Response
 from tests.real.cluster.commands import ask, bootstrapped
 from tests.support.clusters import wait_until_voting
-from tests.support.releases import BEFORE_HEARTBEATS, exported, install
+from tests.support.releases import LATEST, exported, install
 
 pytestmark = pytest.mark.slow
 VOTERS = {"n1", "n2", "n3"}
@@ -75,9 +75,9 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
 
 
 @pytest.mark.release
-def test_current_and_older_agents_interoperate(cluster, tmp_path):
+def test_non_voters_and_voters_interoperate_with_the_latest_release(cluster, tmp_path):
     nodes, (old, new) = with_non_voters(cluster, 2)
-    source = exported(BEFORE_HEARTBEATS, tmp_path)
+    source = exported(LATEST, tmp_path)
     for node in (nodes["n1"], nodes["n2"], old):
         install(node, source)
     for node in (new, old, nodes["n1"], new):

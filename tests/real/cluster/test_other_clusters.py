@@ -11,7 +11,7 @@ from polity_cli.system.clock import Deadline
 from tests.real.cluster.autoscaling import AGENT, OPTIONS, TIMEOUT_S, record_of, voters_of, wait_for_agents
 from tests.real.cluster.commands import NO, OK, UNFIT, ask, ask_all, describe, ok
 from tests.real.cluster.runs import pid_in, running
-from tests.support.releases import BEFORE_ZONES, exported, replace_agent
+from tests.support.releases import LATEST, exported, replace_agent
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -88,21 +88,7 @@ def test_a_stale_node_fails_alone_until_it_is_dissolved(cluster, tmp_path):
     ok(ask(stale, "elect", "other"))
 
 
-@pytest.mark.release
-def test_an_agent_of_an_older_release_is_never_taken_for_stale(cluster, tmp_path):
-    made = expecting(cluster, 3, 3)
-    cluster_id_of(made.nodes)
-    for node in made.nodes:
-        node.kill()
-    cluster_id_of([made.add_node() for _ in range(3)])
-    old = made["n3"]
-    old.settings = replace(old.settings, agent_command=AGENT)
-    old.start()
-    replace_agent(old, exported(BEFORE_ZONES, tmp_path))
-    wait_for(lambda: "separate polity" in str(ask(made["n4"], "voters").data), TIMEOUT_S, "the error")
-
-
-def test_new_voters_join_the_cluster_that_a_non_voter_of_an_older_release_knows(cluster, tmp_path):
+def test_new_voters_join_the_cluster_that_a_non_voter_of_the_latest_release_knows(cluster, tmp_path):
     made = expecting(cluster, 3, 3)
     voters = list(made.nodes)
     cluster_id = cluster_id_of(voters)
@@ -114,7 +100,7 @@ def test_new_voters_join_the_cluster_that_a_non_voter_of_an_older_release_knows(
     for node in made.nodes:
         node.kill()
     non_voter.start()  # its Serf has forgotten the voters
-    replace_agent(non_voter, exported(BEFORE_ZONES, tmp_path))
+    replace_agent(non_voter, exported(LATEST, tmp_path))
     with non_voter.serf() as serf:
         wait_for(lambda: "polity-direct" in tags_of(serf, non_voter.name), TIMEOUT_S, "the agent")
     assert cluster_id_of([made.add_node() for _ in range(3)]) == cluster_id

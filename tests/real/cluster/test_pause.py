@@ -9,7 +9,7 @@ from polity_cli.devcluster import wait_for
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.real.cluster.runs import end, running
 from tests.support.forked_commands import run_on
-from tests.support.releases import RELEASES, exported, use
+from tests.support.releases import LATEST, exported, use
 
 pytestmark = pytest.mark.slow
 
@@ -108,12 +108,7 @@ def test_configured_failover_does_not_recall_a_pause(cluster, tmp_path):
     wait_for(lambda: told(n1, "who", "leader")[0] == 0, WAIT_LIMIT_S, "a leader")
 
 
-@pytest.mark.parametrize(
-    "commits",
-    [RELEASES[-1:], pytest.param(RELEASES[:-1], marks=pytest.mark.release)],
-    ids=["latest", "older"],
-)
-def test_holds_and_polity_run_of_earlier_versions_obey_a_pause(cluster, tmp_path, commits):
+def test_holds_and_polity_run_of_the_latest_release_obey_a_pause(cluster, tmp_path):
     n1, _, old = configured(cluster, tmp_path).nodes
     with Polity(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)) as polity, ThreadPoolExecutor() as pool:
         with pytest.raises(RoleUnfilled):
@@ -126,9 +121,8 @@ def test_holds_and_polity_run_of_earlier_versions_obey_a_pause(cluster, tmp_path
         assert (polity.query_role("web"), polity.tenure("web").is_paused) == (None, True)
         with pytest.raises(Paused):
             polity.hold("web", wait=False).acquire()
-        for commit in commits:
-            use(old, exported(commit, tmp_path))
-            assert old.polity("run", "web", "--", "true").returncode == 3, commit
+        use(old, exported(LATEST, tmp_path))
+        assert old.polity("run", "web", "--", "true").returncode == 3
         assert polity.resume("web")
         with polity.hold("web", wait=WAIT_LIMIT_S) as held:
             assert held.valid

@@ -6,7 +6,6 @@ import pytest
 
 from tests.real.cluster.commands import KINDS, ask, bootstrapped
 from tests.real.cluster.waiters import Waiters
-from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
 
 def check_order(cluster, folder, arrivals):
@@ -28,13 +27,3 @@ def check_order(cluster, folder, arrivals):
 def test_waiters_are_served_in_the_order_of_their_arrival(cluster, tmp_path, voters):
     arrivals = ("n1", "n3", "n2", "n1", "n3", "n3", "n2") if voters == "agent" else ("n1", "n3", "n2", "n1")
     check_order(bootstrapped(cluster(3, voters=voters)), tmp_path, arrivals)
-
-
-@pytest.mark.release
-def test_voters_of_an_earlier_release_serve_the_queue(cluster, tmp_path):
-    if not export(BEFORE_TAKE_OVER, tmp_path):
-        pytest.skip(f"there is no commit {BEFORE_TAKE_OVER} in this checkout")
-    nodes = cluster(5, voters="agent")
-    for name in ("n3", "n4", "n5"):  # so each quorum has one of them
-        install(nodes[name], tmp_path)
-    check_order(bootstrapped(nodes), tmp_path, ("n1", "n2", "n2", "n1", "n2"))

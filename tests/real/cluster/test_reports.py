@@ -14,7 +14,6 @@ from tests.real.cluster.waiters import waiting
 from tests.support import clocks
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
 from tests.support.forked_commands import run_on
-from tests.support.releases import BEFORE_WORK_LOCKS, exported, install
 
 pytestmark = pytest.mark.slow
 
@@ -171,7 +170,7 @@ def test_job_status_uses_the_voters_clocks_and_the_schedules_of_all_nodes(cluste
 
 def test_nodes_without_reports_are_shown_as_unknown_without_a_warning(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
-    install(n2, exported(BEFORE_WORK_LOCKS, tmp_path))
+    n2.kill_voter()
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web")
         work.stand_by(n2, "web")
@@ -180,4 +179,3 @@ def test_nodes_without_reports_are_shown_as_unknown_without_a_warning(cluster, t
         assert "not fully checked: n2" in run_on(n3, "status").stdout
         assert told(n1, "drain")[0] == 0
         assert told(n3, "status")[1]["work"]["services"][0]["is_up"] is None
-    assert "malformed" not in n2.voter_log.read_text()

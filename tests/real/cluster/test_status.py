@@ -4,11 +4,9 @@ import signal
 
 import pytest
 
-from polity_cli.devcluster import wait_for
 from tests.real.cluster.commands import KINDS
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
-from tests.support.releases import BEFORE_STATUS, BEFORE_TAKE_OVER, exported, use
 
 pytestmark = pytest.mark.slow
 
@@ -48,28 +46,3 @@ def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(
             node.kill()
         done = run_on(first, "status")
         assert (done.returncode, "there is no quorum" in done.stdout) == (5, True)
-
-
-@pytest.mark.release
-def test_earlier_versions_raise_no_alarm_and_see_no_role_usage_record(cluster, tmp_path):
-    new, old = cluster(2, voters="agent").nodes
-    assert run_on(new, "found", "--expect", "2", "--min-votes", "2", "--wait").returncode == 0
-    assert run_on(new, "run", "web", "--wait", "--lease", "10", "--", "true").returncode == 0
-    for commit in BEFORE_STATUS:
-        use(old, exported(commit, tmp_path))
-        assert old.polity("run", commit, "--wait", "--", "false").returncode == 1
-        for words in (["roles"], ["roles", "--cached"], ["doctor"]):
-            done = old.polity(*words)
-            assert "polity:use" not in done.stdout + done.stderr, (commit, words)
-        with old.popen("watch") as watching:
-            shown = []
-            while "web" not in "".join(shown):  # records would come earlier, by the order of names
-                shown.append(watching.stdout.readline())
-                assert shown[-1], watching.stderr.read()
-            assert "polity:use" not in "".join(shown)
-    locks = dict.fromkeys(BEFORE_STATUS, "vacant")
-    assert states(new) == (0, locks | {"web": "finished"})
-
-    use(old, tmp_path / BEFORE_TAKE_OVER)
-    with old.popen("run", "web", "--wait", "--", "sleep", "600"):
-        wait_for(lambda: states(new) == (0, locks | {"web": "running"}), 60, "the old run to count as work")

@@ -13,16 +13,6 @@ from tests.real.cluster.maintenance import line_of, told
 from tests.real.cluster.runs import clock, pid_in, running
 from tests.support.forked_commands import run_on
 from tests.support.releases import (
-    BEFORE_CATCH_UP,
-    BEFORE_KNOWN_LOCKS,
-    BEFORE_PINS,
-    BEFORE_PROBATIONS,
-    BEFORE_RECORDS,
-    BEFORE_ROLLBACKS,
-    BEFORE_SPARES,
-    BEFORE_STOP,
-    BEFORE_WORK_LOCKS,
-    BEFORE_ZONES,
     LATEST,
     RELEASES,
     exported,
@@ -30,19 +20,8 @@ from tests.support.releases import (
 )
 
 pytestmark = pytest.mark.slow
-WITH_USES = [
-    pytest.param(BEFORE_WORK_LOCKS, marks=pytest.mark.release),
-    pytest.param(BEFORE_PINS, marks=pytest.mark.release),
-    pytest.param(BEFORE_RECORDS, marks=pytest.mark.release),
-    pytest.param(BEFORE_ROLLBACKS, marks=pytest.mark.release),
-    pytest.param(BEFORE_SPARES, marks=pytest.mark.release),
-    pytest.param(BEFORE_ZONES, marks=pytest.mark.release),
-    pytest.param(BEFORE_PROBATIONS, marks=pytest.mark.release),
-    pytest.param(BEFORE_STOP, marks=pytest.mark.release),
-    pytest.param(BEFORE_CATCH_UP, marks=pytest.mark.release),
-    pytest.param(BEFORE_KNOWN_LOCKS, marks=pytest.mark.release),
-    LATEST,
-]
+WITH_USES = [*(pytest.param(release, marks=pytest.mark.release) for release in RELEASES[5:-1]), LATEST]
+"""The first five snapshots record no uses of roles, and send no heartbeats."""
 
 
 def do(node, *words, code=OK):

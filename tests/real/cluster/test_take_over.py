@@ -9,7 +9,6 @@ import pytest
 from polity_cli.system.processes import children
 from tests.real.cluster.commands import KINDS, NO, OK, age_leases, ask, bootstrapped, start
 from tests.real.cluster.runs import clock, end, pid_in, running
-from tests.support.releases import BEFORE_TAKE_OVER, export, install
 
 DAY_S = 86400
 
@@ -72,54 +71,30 @@ def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_l
 
 @pytest.mark.release
 def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_path):
-    if not export(BEFORE_TAKE_OVER, tmp_path):
-        pytest.skip(f"there is no commit {BEFORE_TAKE_OVER} in this checkout")
-    nodes = cluster(5, voters="agent")
-    new, old, taker, old_taker, old_voter = nodes.nodes
-    for node in (old, old_taker, old_voter):
-        install(node, tmp_path)
-    bootstrapped(nodes)
-    options = {"run": (), "slot": ("--slot-id", "1"), "keep": ("--keep",)}
-    holders = {
-        new: {f"new-{kind}": words for kind, words in options.items()} | {"unasked": (), "old-taker": ()},
-        old: {f"old-{kind}": words for kind, words in options.items()},
-    }
+    nodes = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2")
+    holder, taker, _ = nodes.nodes
+    options = {"run": (), "slot": ("--slot-id", "1"), "keep": ("--keep",), "unasked": ()}
     with ExitStack() as stack:
-        runs = {
-            node: [
-                stack.enter_context(running(node, role, *words, "--", *clock(tmp_path / role)))
-                for role, words in roles.items()
-            ]
-            for node, roles in holders.items()
-        }
-        for node, age in ((new, "new"), (old, "old")):
-            assert node.polity("elect", f"{age}-elect").returncode == OK
-            assert node.polity("run", f"{age}-kept", "--keep", "--", "true").returncode == OK
+        runs = [
+            stack.enter_context(running(holder, role, *words, "--", *clock(tmp_path / role)))
+            for role, words in options.items()
+        ]
+        assert holder.polity("elect", "elected").returncode == OK
+        assert holder.polity("run", "kept", "--keep", "--", "true").returncode == OK
         assert taker.polity("elect", "transferred").returncode == OK
-        assert taker.polity("transfer", "transferred", "--to", new.name).returncode == OK
-        for role in (*holders[new], *holders[old]):
+        assert taker.polity("transfer", "transferred", "--to", holder.name).returncode == OK
+        for role in options:
             pid_in(tmp_path / role)
-        for node, its_runs in runs.items():
-            cut_power(node, its_runs)
+        cut_power(holder, runs)
     for node in nodes.nodes:
         age_leases(node, DAY_S)
-    taken = ("new-run", "new-slot", "old-slot")
-    left = (
-        "old-run",
-        "new-keep",
-        "old-keep",
-        "new-kept",
-        "old-kept",
-        "new-elect",
-        "old-elect",
-        "transferred",
-    )
-    attempts = dict.fromkeys((*taken, *left), (taker, "--take-over"))
-    attempts |= {"unasked": (taker,), "old-taker": (old_taker, "--slot-id", "2")}
+    taken = ("run", "slot")
+    attempts = dict.fromkeys((*taken, "keep", "kept", "elected", "transferred"), ("--take-over",))
+    attempts["unasked"] = ()
     with ExitStack() as stack:
         takers = {
-            role: stack.enter_context(running(node, role, *words, "--", "true"))
-            for role, (node, *words) in attempts.items()
+            role: stack.enter_context(running(taker, role, *words, "--", "true"))
+            for role, words in attempts.items()
         }
         ended = {role: end(run, 90) for role, run in takers.items()}
     codes = {role: code for role, (code, _, _) in ended.items()}

@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from polity_cli.core.voter.ledger import ledger_path
-from polity_cli.devcluster import DevNode, wait_for
-from tests.real.cluster.autoscaling import TIMEOUT_S, record_of, voters_of, wait_for_agents, wait_for_voters
+from polity_cli.devcluster import DevNode
+from tests.real.cluster.autoscaling import record_of, wait_for_agents, wait_for_voters
 from tests.real.cluster.commands import ask, ok
 from tests.real.cluster.unable_voters import (
     GRACE_S,
@@ -20,7 +20,6 @@ from tests.real.cluster.unable_voters import (
     wait_for_log,
 )
 from tests.support import disks
-from tests.support.releases import BEFORE_PROBATIONS, exported, install
 
 pytestmark = pytest.mark.slow
 SILENT = "its polity agent does not answer"
@@ -171,25 +170,3 @@ def test_zone_balancing_does_not_return_the_vote_at_once(group):
     wait_for_voters(n3, "n1 n2 n4")
     time.sleep(ALL_TURNS_S)
     assert record_of(n4).epoch == 3
-
-
-@pytest.mark.release
-@pytest.mark.timeout(400)
-def test_the_vote_does_not_move_back_and_forth_next_to_older_agents(group, tmp_path):
-    n1, n2, n3 = group.nodes
-    with disks.small_disk(n3):
-        start_in_zones(group)
-        older = exported(BEFORE_PROBATIONS, tmp_path)
-        install(n1, older)
-        install(n3, older)
-        add_spare(group)
-        fill_disk(n3)
-        wait_for_voters(n2, "n1 n2 n4")
-        time.sleep(ALL_TURNS_S)
-        assert record_of(n2).epoch == 3
-
-        disks.make_room(n3.state_dir)
-        wait_for(lambda: record_of(n2).epoch == 5, TIMEOUT_S, "an older agent to return the vote")
-        n3.kill_voter()
-        time.sleep(2 * ALL_TURNS_S)
-        assert ("n3" in voters_of(n2), record_of(n2).epoch) == (True, 5)

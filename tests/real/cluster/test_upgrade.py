@@ -1,4 +1,4 @@
-"""A cluster that is upgraded node by node from an earlier version elects at each step."""
+"""A cluster that is upgraded node by node from the latest release elects at each step."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.real.cluster.waiters import waiting
-from tests.support.releases import LATEST, RELEASES, ROOT, exported, install, replace_package
+from tests.support.releases import LATEST, ROOT, exported, install, replace_package
 
 AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
 
 
-@pytest.fixture(params=[pytest.param(it, marks=[pytest.mark.release] * (it != LATEST)) for it in RELEASES])
-def earlier(request, tmp_path_factory):
-    """The source of a released version."""
-    return exported(request.param, tmp_path_factory.mktemp("earlier"))
+@pytest.fixture
+def earlier(tmp_path_factory):
+    """The source of the latest release."""
+    return exported(LATEST, tmp_path_factory.mktemp("earlier"))
 
 
 class Cluster:
@@ -218,13 +218,12 @@ with Polity() as polity:
     input("started\\n")
     print(polity.run_election("leader").result().term)
 # A program loads this only when it has to ask other nodes without its own agent.
-import polity_cli.transport.exchange.visit
+import polity_cli.core.transport.exchange.visit
 """
 
 
 @pytest.mark.slow
 def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an_upgrade(cluster, tmp_path):
-    """The wheel has those modules at their old paths."""
     files = exported(LATEST, tmp_path)
     env = cluster(3, voters="agent")["n1"].env | {"PYTHONPATH": str(files)}
     pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
@@ -237,10 +236,7 @@ def test_a_program_of_the_latest_release_can_load_its_remaining_modules_after_an
 
 @pytest.mark.slow
 def test_agents_and_a_watcher_of_the_latest_release_keep_working_without_a_restart(cluster, tmp_path):
-    """As after an upgrade with pip or pipx.
-
-    `tests/compatibility/test_late_imports.py` covers their late imports.
-    """
+    """As after an upgrade with pip or pipx."""
     files = exported(LATEST, tmp_path)
     n1, n2, n3 = cluster(3, voters="agent", env={"PYTHONPATH": str(files), "PYTHONSAFEPATH": "1"}).nodes
     assert n1.polity("found", "--expect", "3", "--min-votes", "3", "--wait").returncode == 0
@@ -272,10 +268,7 @@ main()
 
 
 @pytest.mark.slow
-def test_an_election_that_cannot_load_its_take_over_after_an_upgrade_fails_and_can_be_repeated(
-    cluster, tmp_path
-):
-    """With a second copy of the core, it would instead report a loss without having tried to take over."""
+def test_an_election_that_is_starting_during_an_upgrade_can_load_its_take_over(cluster, tmp_path):
     files = exported(LATEST, tmp_path)
     n1, n2, _ = cluster(3, voters="agent").nodes
     assert n2.polity("elect", "first").returncode == 0
@@ -285,6 +278,5 @@ def test_an_election_that_cannot_load_its_take_over_after_an_upgrade_fails_and_c
         assert election.stdout.readline() == "started\n"
         replace_package(files)
         _, errors = election.communicate("\n", 90)
-    assert (election.returncode, "polity_cli.election.take_over" in errors) == (1, True), errors
-    assert n1.polity("elect", "web", "--take-over").returncode == 0
+    assert election.returncode == 0, errors
     assert json.loads(n2.polity("who", "web", "--json").stdout)["holder"] == "n1"

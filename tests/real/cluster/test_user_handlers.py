@@ -19,7 +19,6 @@ from polity_cli.core.voter.ledger import ledger_path
 from polity_cli.devcluster import wait_for
 from polity_cli.roles.failover.service import request_events
 from polity_cli.system.clock import Deadline
-from tests.support import releases
 from tests.support.sessions import session_on
 
 pytestmark = pytest.mark.slow
@@ -329,21 +328,6 @@ def test_a_watcher_without_an_agent_still_gets_events(cluster):
         for node in nodes.nodes[:2]:  # a quorum has seen the watcher's query
             succeed(node, "elect", f"second-{node.name}")
         assert "second" in watcher.stdout.readline()
-
-
-def test_a_watcher_beside_an_older_agent_still_gets_events(cluster, tmp_path):
-    nodes = cluster(3, voters="agent")
-    n1, _, n3 = nodes.nodes
-    wait_for_endpoints(nodes.nodes)
-    old = [endpoints(n1)["n3"]]
-    releases.install(n3, releases.exported(releases.BEFORE_SPARES, tmp_path))
-    wait_for_endpoints(nodes.nodes, old)
-    succeed(n1, "elect", "first")
-    with n3.popen("watch", "--every", "600") as watcher:
-        assert "first" in watcher.stdout.readline()
-        succeed(n1, "elect", "second")
-        assert "second" in watcher.stdout.readline()
-    wait_for(lambda: "user-event: polity" in n3.serf_log.read_text(), 60, "an event")
 
 
 def test_a_hook_that_does_not_vote_asks_for_events(cluster):

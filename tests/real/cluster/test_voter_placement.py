@@ -2,7 +2,6 @@
 
 import os
 import signal
-import time
 from dataclasses import replace
 
 import pytest
@@ -18,7 +17,6 @@ from tests.real.cluster.autoscaling import (
     wait_for_voters,
 )
 from tests.real.cluster.commands import ask, ok
-from tests.support.releases import BEFORE_SPARES, BEFORE_ZONES, exported, replace_agent
 
 pytestmark = pytest.mark.slow
 
@@ -65,21 +63,6 @@ def test_votes_move_to_new_zones_and_the_first_zone_may_then_fail(cluster, tmp_p
     assert ask(n4, "who", "report", "--wait", "--timeout", "60").data["holder"] == "n1"
 
 
-@pytest.mark.release
-def test_an_older_agent_does_not_undo_a_swap_for_zones(cluster, tmp_path):
-    made = start_in_one_zone(cluster, tmp_path)
-    n1 = made["n1"]
-    (older_config := tmp_path / "older.toml").write_text("[voters]\nmax_voters = 3")
-    n1.settings = replace(n1.settings, env={**n1.settings.env, "POLITY_CONFIG": str(older_config)})
-    replace_agent(n1, exported(BEFORE_ZONES, tmp_path))
-    with n1.serf() as serf:
-        serf.tags(delete=["polity-zone"])
-    add_in_zone(made, "b")
-    wait_for_voters(n1, "n1 n2 n4")
-    time.sleep(12)  # every voter's turn to make another change
-    assert record_of(n1).epoch == 3
-
-
 def test_a_group_of_one_moves_its_vote_grows_to_three_and_shrinks_again(cluster):
     made = start_group(cluster, 1)
     n1, n2 = made["n1"], made.add_node()
@@ -99,19 +82,3 @@ def test_a_group_of_one_moves_its_vote_grows_to_three_and_shrinks_again(cluster)
     assert (voters_of(n3), record_of(n3).epoch) == ({"n3"}, 7), "each step is a single change"
     ok(ask(n3, "voters", "add", "n4"))
     assert voters_of(n3) == {"n3", "n4"}
-
-
-@pytest.mark.release
-def test_instances_with_permanent_votes_are_replaced_as_the_upgrade_guide_says(cluster, tmp_path):
-    older = {"PYTHONPATH": str(exported(BEFORE_SPARES, tmp_path)), "PYTHONSAFEPATH": "1", "POLITY_TEND": "2"}
-    made = cluster(3, **OPTIONS | {"env": older})
-    wait_for(lambda: made["n1"].polity("elect", "report").returncode == 0, TIMEOUT_S, "the first election")
-    made.settings = replace(made.settings, env=OPTIONS["env"])
-    for old in list(made.nodes):
-        new = made.add_node()
-        wait_for(lambda new=new: new.name in voters_of(new), TIMEOUT_S, "the new voter")
-        ok(ask(new, "voters", "--ready", "--wait"))
-        old.kill()
-        ok(ask(new, "voters", "remove", old.name))
-    assert voters_of(new) == {"n4", "n5", "n6"}
-    assert ask(new, "who", "report").data["holder"] == "n1"

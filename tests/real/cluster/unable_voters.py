@@ -6,9 +6,8 @@ from polity_cli.devcluster import wait_for
 from tests.real.cluster.autoscaling import OPTIONS, TIMEOUT_S
 
 GRACE_S = 4
-# Older releases run this too, so it uses the module's old name.
 _PROGRAM = (
-    f"import runpy, polity_cli.membership.policy as policy; policy.UNABLE_GRACE_S = {GRACE_S}; "
+    f"import runpy, polity_cli.core.membership.policy as policy; policy.UNABLE_GRACE_S = {GRACE_S}; "
     "runpy.run_module('polity_cli', run_name='__main__')"
 )
 IMPATIENT_AGENT = (sys.executable, "-c", _PROGRAM, "agent", "--vote")

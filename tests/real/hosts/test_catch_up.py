@@ -7,7 +7,6 @@ import pytest
 
 from tests.real.hosts.hosts import on_all, set_up, wait_for
 from tests.real.hosts.machine import Host
-from tests.support.releases import BEFORE_CATCH_UP, exported
 from tests.support.shapes import mismatches
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
@@ -42,10 +41,7 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
     site = site_of(3)
     db1, db2, db3 = site.hosts
     (runs := site.shared / "runs").touch()
-    old = f"PYTHONPATH={exported(BEFORE_CATCH_UP, site.shared)} PYTHONSAFEPATH=1"
-    db3.install("/etc/systemd/system/service.d/old.conf", f"[Service]\nEnvironment={old}\n")
     set_up(site)
-    assert "--catch-up" not in db3.do(f"{old} polity job add --help")
 
     # The stamp of an earlier timer would make systemd start this job at once.
     began_s = time.monotonic()
@@ -57,8 +53,7 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
 
     due = int(time.time() + 10 + 18 * add_s) // 60 * 60 + 60
     job = f"--at '{time.gmtime(due).tm_min} * * * *' {RECORD}"
-    version = f"[ $(hostname) != db3 ] || export {old}"
-    on_all(site, f"{version}; polity job add plain {job}; polity job add nightly {job}")
+    on_all(site, f"polity job add plain {job}; polity job add nightly {job}")
     for host in (db1, db2):
         assert "--catch-up option differs on " in host.do(f"polity job add nightly --catch-up {job}")
         host.do(f"polity job add paused --catch-up {job}")
@@ -82,7 +77,7 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
     assert runs.read_text() == "nightly db1\n"
     assert stamp_of(db1, "nightly") == due
     assert "use `polity job run stale`" in db1.log()
-    assert "db1  exited with status 0" in db3.do(f"{old} polity slots nightly")
+    assert "db1  exited with status 0" in db3.do("polity slots nightly")
 
     db1.do("polity resume paused")
     site.plug_in(db2)
@@ -96,7 +91,7 @@ def test_the_whole_site_is_off_at_the_scheduled_time(site_of):
     listing = json.loads(db1.do("polity job list --json"))
     nightly = [(it["nodes"], it["catch_up"]) for it in listing["jobs"] if it["role"] == "nightly"]
     assert nightly == [(["db3"], False), (["db1", "db2"], True)]
-    assert "--catch-up set on db1" in db3.run(f"{old} polity status").stdout
+    assert "--catch-up set on db1" in db3.run("polity status").stdout
     assert not mismatches(listing)
 
 

@@ -8,11 +8,9 @@ from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.machine import Site, obstacle
 from tests.real.hosts.services import SLEEPS, answer
 from tests.support.needs import demand
-from tests.support.releases import BEFORE_SPARES, exported
 
 pytestmark = pytest.mark.slow
 
-BEFORE_NO_START = "6dbe0d46"
 LIKE_JAVA = """ExecStart=sh -c 'trap "exit 143" TERM; sleep infinity & wait'"""
 BOUND_UNITS = {
     "java": LIKE_JAVA,
@@ -113,32 +111,6 @@ def test_other_units_can_start_a_pinned_service_unless_the_no_start_option_is_se
     wait_for(lambda: is_active(host, "db"), 60, "the server", seen=host.log)
 
 
-@pytest.mark.release
-@pytest.mark.timeout(300)
-def test_the_pin_of_an_earlier_supervisor_can_block_starts_after_the_upgrade(site):
-    host = site["db1"]
-    link = site.shared / "earlier"
-    link.symlink_to(exported(BEFORE_NO_START, site.shared).name)
-    earlier = "PYTHONPATH=/run/shared/earlier"
-    install(host, "polity-service@shop.service.d/earlier.conf", f"[Service]\nEnvironment={earlier}\n")
-    install(host, "shop.service", SLEEPS)
-    install(host, "var-data.mount", "[Mount]\nWhat=tmpfs\nWhere=/var/data\nType=tmpfs\n")
-    host.do(f"{earlier} polity service add var-data.mount shop --fence manual --timeout 60", timeout_s=90)
-    host.do(f"export {earlier}; polity pause shop; polity pin shop; touch /var/data/restored")
-    assert "too old on db1" in host.run("polity pin shop --no-start").stderr
-
-    link.rename(site.shared / "previous")
-    host.do("polity service reload")
-    assert answer(host, "pin shop")["disk_only"] == ["shop"]
-    host.do("systemctl start shop; systemctl is-active shop; systemctl stop shop")
-    host.do("polity pin shop --no-start; systemctl start shop; test -e /var/data/restored")
-    assert not is_active(host, "shop")
-
-    host.do("PYTHONPATH=/run/shared/previous polity unpin shop")
-    wait_for(lambda: "shop is paused" in host.do("polity roles"), 60, "the pause", seen=host.log)
-    assert not is_active(host, "shop")
-
-
 COLD_BACKUP = """#!/bin/sh -e
 polity pin store
 trap 'polity unpin store && systemctl start store' EXIT
@@ -163,14 +135,11 @@ def test_a_cold_backup_can_block_starts_from_its_job(site):
     assert answer(host, "who store")["term"] == 1
 
 
-@pytest.mark.parametrize("release", [None, pytest.param(BEFORE_SPARES, marks=pytest.mark.release)])
-def test_unpin_shows_how_to_start_a_service_that_stays_down_for_a_job(site, release):
+def test_unpin_shows_how_to_start_a_service_that_stays_down_for_a_job(site):
     host = site["db1"]
-    name = f"web-{release or 'current'}"
+    name = "web"
     install(host, f"{name}.service", SLEEPS)
-    source = f"PYTHONPATH=/run/shared/{exported(release, site.shared).name}" if release else ""
-    install(host, f"polity-service@{name}.service.d/source.conf", f"[Service]\nEnvironment={source}\n")
-    host.do(f"{source} polity service add {name}")
+    host.do(f"polity service add {name}")
     host.do(f"polity pin {name}; systemctl stop {name}")
     assert answer(host, f"unpin {name}")["warnings"] == []
     wait_for(lambda: is_active(host, name), 60, "the server", seen=host.log)

@@ -1,10 +1,10 @@
-"""`polity export` on hosts with systemd, also beside the release 3245c83."""
+"""`polity export` on hosts with systemd, also beside the latest release."""
 
 import pytest
 
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import SLEEPS, UNITS, answer, install
-from tests.support.releases import BEFORE_PINS, exported
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.release
 JOB = "polity job add \"it's 100%\" --at '0 3 29 2 *' --retries 2"
@@ -49,19 +49,18 @@ def test_a_new_node_is_set_up_by_an_export(site_of):
     wait_for(lambda: "command variant 1 on db1, but variant 2 on db2" in differences(db1), 30, "the warning")
 
 
-def test_jobs_and_services_of_a_release_keep_running_and_show_no_false_differences(site_of):
+def test_jobs_and_services_of_the_latest_release_keep_running_and_show_no_false_differences(site_of):
     site = site_of(3)
     set_up(site)
     old, upgraded, new = site.hosts
     install(site, "shop.service", SLEEPS)
-    source = exported(BEFORE_PINS, site.shared)
+    source = exported(LATEST, site.shared)
     lines = f"{SERVICE}\n{JOB} -- touch /tmp/ran"
     for host in (upgraded, old):
         switch = f"sed -i '1a import sys; sys.path.insert(0, \"{source}\")' /opt/polity/bin/polity"
         host.do(f"{switch}; systemctl restart polity")
         wait_for(lambda: not answer(new, "job list")["silent"], 60, "the agent")
         host.do(lines)
-    assert old.run("polity export").returncode == 2, "the release has no such command"
     new.do(lines)
     pid = upgraded.property("shop", "MainPID")
     upgraded.do("sed -i 2d /opt/polity/bin/polity; systemctl restart polity")
@@ -72,8 +71,7 @@ def test_jobs_and_services_of_a_release_keep_running_and_show_no_false_differenc
             return [len(job["nodes"]) for job in jobs.get("jobs", [])] == [3]
 
         wait_for(all_report, 60, "all nodes to report the job")
-        assert [differences(host) for host in (upgraded, new)] == ["", ""]
-        assert "nodes differ" not in old.run("polity status").stdout  # the release's wording
+        assert [differences(host) for host in site.hosts] == ["", "", ""]
 
     check_all_agree()
     before = upgraded.do(f"cat {UNITS}/polity-job*@*.service {UNITS}/polity-job@*.timer")
@@ -88,4 +86,6 @@ def test_jobs_and_services_of_a_release_keep_running_and_show_no_false_differenc
     # The old supervisor ends with its term, and the new one reports the line of the release.
     upgraded.do("systemctl restart polity-service@shop")
     new.do(f"{SERVICE} --restarts 1")
-    wait_for(lambda: differences(new).endswith("--restarts unset on db2, but 1 on db3"), 30, "the warning")
+    wait_for(
+        lambda: differences(new).endswith("--restarts unset on db1, db2, but 1 on db3"), 30, "the warning"
+    )

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.system import processes
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
-from tests.support.releases import BEFORE_ROLLBACKS, BEFORE_SPARES, exported
+from tests.support.releases import LATEST, V0_3_0, exported
 
 pytestmark = pytest.mark.slow
 DIES = "[Service]\nExecStart=sh -c 'sleep 1; exit 1'\n"
@@ -22,12 +22,6 @@ def site(new_site):
     set_up(made)
     install(made, "dies.service", DIES)
     return made
-
-
-@pytest.fixture(scope="module")
-def release(site):
-    """The source of 0.4.0."""
-    return exported(BEFORE_SPARES, site.shared)
 
 
 @pytest.fixture
@@ -264,28 +258,13 @@ def test_a_killed_undo_shows_in_status_and_add_adopts_again(site, db1, name):
 
 
 @pytest.mark.release
-def test_an_adoption_is_not_undone_once_the_latest_release_has_added_a_standby(site, db1, name, release):
-    source = f"PYTHONPATH={release}"
+def test_an_adoption_is_not_undone_once_the_latest_release_has_added_a_standby(site, db1, name):
+    source = f"PYTHONPATH={exported(LATEST, site.shared)}"
     command = begin_adoption(site, name)
     assert finish(site["db2"].start([source, *add_with_pool(name)]))[0] == 0
     end_start(db1, name, 1)
     assert "It stays managed" in finish(command)[1]
     wait_for(lambda: active(site, name) == [site["db2"]], 90, "an ordinary failover")
-
-
-@pytest.mark.release
-def test_a_supervisor_of_the_latest_release_undoes_no_adoption_after_an_upgrade(site, db1, name, release):
-    link = site.shared / "before-upgrade"
-    link.symlink_to(release)
-    variable = f"PYTHONPATH={link}"
-    drop_in = f"{UNITS}/polity-service@{name}-pool.service.d/old.conf"
-    db1.install(drop_in, f"[Service]\nEnvironment={variable}\n")
-    assert finish(begin_adoption(site, name, 4, [variable]))[0] == 0
-    process = pid(db1, name)
-    link.unlink()
-    end_start(db1, name, 1)
-    check_fails_as_a_managed_service(db1, name, process)
-    assert f"rolling back the change to {name}" in db1.log()
 
 
 @pytest.mark.release
@@ -336,14 +315,16 @@ def test_a_running_unit_that_is_appended_during_a_pending_change_survives_the_ro
 
 @pytest.mark.release
 def test_a_failed_change_is_rolled_back_for_a_service_added_by_a_version_without_rollbacks(site, db1, name):
-    link = site.shared / "installed"
-    link.symlink_to(exported(BEFORE_ROLLBACKS, site.shared))
-    variable = "PYTHONPATH=/run/shared/installed"
-    db1.install(f"{UNITS}/polity-service@{name}.service.d/old.conf", f"[Service]\nEnvironment={variable}\n")
+    variable = f"PYTHONPATH={exported(V0_3_0, site.shared)}"
+    drop_in = f"{UNITS}/polity-service@{name}.service.d/old.conf"
+    db1.install(drop_in, f"[Service]\nEnvironment={variable}\n")
     db1.do(f"{variable} polity service add {name} --timeout 40")
-    process = pid(db1, name)
+    supervisor = f"polity-service@{name}"
+    db1.do(
+        f"systemctl stop {supervisor}; rm {drop_in}; systemctl daemon-reload; systemctl start {supervisor}"
+    )
     assert answer(db1, f"service add {name}")["outcome"] == "running"
-    link.unlink()
+    process = pid(db1, name)
     assert "was rolled back" in error_of(db1, f"service add {name} dies --role {name}")
     assert pid(db1, name) == process
 

@@ -27,7 +27,6 @@ from tests.real.hosts.services import (
     wait_for_problem,
     wait_until_standing_by,
 )
-from tests.support.releases import BEFORE_WORK_LOCKS, exported
 
 pytestmark = pytest.mark.slow
 # Like Docker, it keeps the container in a control group of its own.
@@ -318,29 +317,6 @@ def test_a_slow_unit_gets_its_time_to_start_and_to_stop(site):
     running(site, "slow")
     db1.do("polity pause slow; polity service remove slow")
     assert logged(site, "slow") == ["db1 lives"]
-
-
-@pytest.mark.release
-def test_services_without_work_locks_hold_and_stand_by_during_an_upgrade(site):
-    db1, db2, db3 = site.hosts
-    source = exported(BEFORE_WORK_LOCKS, site.shared)
-    old = f"{UNITS}/polity-service@old.service.d/old.conf"
-    install(site, "old.service", f"{SLEEPS}ExecStartPre={logs('up')}\nExecStopPost={logs('down')}\n")
-    for host in (db1, db2):
-        host.install(old, f"[Service]\nEnvironment=PYTHONPATH={source}\n")
-        host.do(f"PYTHONPATH={source} polity service add old")
-    assert "an older version" in db3.run("polity service add old --fence manual").stderr
-    db2.do(f"rm {old}; systemctl daemon-reload; systemctl restart polity-service@old")
-    wait_until_standing_by(db2, "old")
-    db3.do("polity transfer old --to db2")
-    assert running(site, "old", not_on=db1) is db2
-    assert answer(db2, "service add old")["files"] == [], (
-        "the new supervisor has brought its files up to date"
-    )
-    db2.do(f"PYTHONPATH={source} polity drain; polity undrain; polity service remove old")
-    assert running(site, "old") is db1
-    db1.do("polity service remove old")
-    assert logged(site, "old") == [f"db{n} {word}" for n in (1, 2, 1) for word in ("up", "down")]
 
 
 def test_the_watchdog_is_armed_only_on_the_holder_and_expires_before_the_successor_starts(site, add):

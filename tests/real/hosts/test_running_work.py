@@ -18,7 +18,6 @@ from tests.real.hosts.services import (
     wait_for_problem,
     wait_until_standing_by,
 )
-from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = pytest.mark.slow
 
@@ -140,33 +139,3 @@ def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
     assert logged(site, "slow") == ["db1 clean"]
     db2.do("polity service remove slow")
     db3.do("systemctl stop rival")
-
-
-@pytest.mark.release
-def test_supervisors_of_the_last_release_hold_and_stand_by_during_a_pin(site):
-    db1, db2, db3 = site.hosts
-    source = exported(BEFORE_PINS, site.shared)
-    old = f"{UNITS}/polity-service@mixed.service.d/old.conf"
-    install(site, "mixed.service", f"{SLEEPS}ExecStartPre={logs('up')}\n")
-    db2.install(old, f"[Service]\nEnvironment=PYTHONPATH={source}\n")
-    db2.do(f"PYTHONPATH={source} polity service add mixed --lease 4")
-    db1.do("polity service add mixed --lease 4")
-    db2.do(f"rm {old}; systemctl daemon-reload")
-    assert [found["result"] for found in answer(db2, "service reload")["supervisors"]] == ["too_old"]
-    wait_for_problem(site, "polity service reload")
-    assert "an older version" in answer(db3, "pin mixed")["error"]
-    db3.do("polity transfer mixed --to db1")
-    running(site, "mixed", not_on=db2)
-    wait_until_standing_by(db2, "mixed")
-
-    db3.do("polity pin --all")
-    site.cut(db1)
-    old_wording = "the work may still be on db1"
-    wait_for(lambda: old_wording in db2.property("polity-service@mixed", "StatusText"), 60, "db2")
-    site.heal(db1)
-    db3.do("polity unpin mixed")
-    wait_until_standing_by(db2, "mixed")
-    wait_for(lambda: answer(db2, "service reload")["outcome"] == "reloaded", 30, "the standby's upgrade")
-    assert (answer(db3, "who mixed")["holder"], logged(site, "mixed")) == ("db1", ["db2 up", "db1 up"])
-    for host in (db2, db1):
-        host.do("polity service remove mixed")

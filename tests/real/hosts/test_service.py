@@ -43,7 +43,7 @@ from polity_cli.services.units.setup import outcome, supervisor_state
 def look_late(tie):
     Path("/run/late/used").touch()
     state = supervisor_state.look_at(tie)
-    return state if state and state.is_idle else None
+    return state if state and state.record.mode in ("standing_by", "unfit") else None
 
 outcome.look_at = look_late
 """

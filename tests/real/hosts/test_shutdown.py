@@ -8,10 +8,9 @@ import pytest
 from polity_cli.roles.run import reasons
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import UNITS, install, logged, logs, pid, running, wait_until_standing_by
-from tests.support.releases import BEFORE_SPARES, exported
+from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
-BEFORE_SHUTDOWNS = "6dbe0d46"
 WAITS = "its shutdown waits for"
 SERVER = """#!/bin/sh
 trap 'rm /run/serving; sleep 10 && echo $(hostname) saved >>/run/shared/store.log; exit' TERM
@@ -135,8 +134,8 @@ def test_a_kill_is_in_the_log_after_the_next_boot(site, killer):
 
 @pytest.mark.release
 @pytest.mark.parametrize("old", [0, 2], ids=["holder", "voter"])
-def test_a_node_of_the_previous_release_shuts_down_with_the_others(site, old):
-    source = exported(BEFORE_SHUTDOWNS, site.shared)
+def test_a_node_of_the_latest_release_shuts_down_with_the_others(site, old):
+    source = exported(LATEST, site.shared)
     for unit in ("polity", "polity-service@store"):
         site.hosts[old].install(
             f"{UNITS}/{unit}.service.d/old.conf", f"[Service]\nEnvironment=PYTHONPATH={source}\n"
@@ -154,9 +153,6 @@ def test_a_node_of_the_previous_release_shuts_down_with_the_others(site, old):
 @pytest.mark.parametrize("target", ["reboot", "poweroff"])
 def test_only_a_rebooting_voter_leaves_while_another_is_still_stopping_its_units(site, target):
     db1, db2, db3 = site.hosts
-    source = f"PYTHONPATH=/run/shared/{exported(BEFORE_SPARES, site.shared).name}"
-    db2.install(f"{UNITS}/polity.service.d/source.conf", f"[Service]\nEnvironment={source}\n")
-    db2.do("systemctl daemon-reload; systemctl restart polity")
     add_store(site)
     db2.do("systemd-run -u slow -p After=polity.service -p ExecStop='sleep 600' sleep infinity")
     db3.install(

@@ -5,7 +5,6 @@ import pytest
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import UNITS, answer, wait_until_standing_by
 from tests.real.hosts.spreading import ROLES, add, holders, install, load, starts, take_over
-from tests.support.releases import BEFORE_PINS, exported
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -93,25 +92,3 @@ def test_changing_the_preferred_node_stops_nothing_and_a_pin_or_failure_override
     wait_until_standing_by(db3, "web")
     assert " to its preferred node db3\n" in db2.do("polity rebalance")
     assert holders(site, ["web"]) == {"web": "db3"}
-
-
-def test_supervisors_of_an_earlier_release_take_part_in_failover_and_rebalancing(site):
-    db1, db2, db3 = site.hosts
-    roles = ROLES[:4]
-    source = exported(BEFORE_PINS, site.shared)
-    install(site, roles)
-    add(db1, roles, source=source)
-    add(db2, roles)
-
-    def successors():
-        return [answer(db2, f"who {role}")["waiting"][0] for role in roles]
-
-    # A rebalance ignores the heirs, and old standbys never step back. So the spread stays even only if db3 is
-    # the heir of the service that it is about to take. Timing would decide which two db2 leaves to it.
-    add(db3, ["dns", "shop"], source=source)
-    wait_for(lambda: successors() == ["db2", "db2", "db3", "db3"], 60, "the heirs")
-    add(db3, ["web", "mail"], source=source)
-    assert moves(answer(db2, "rebalance")) == [("mail", "db2"), ("shop", "db3")]
-    assert load(site, roles) == {"db1": 2, "db2": 1, "db3": 1}
-    take_over(site, db1, roles)
-    assert load(site, roles) == {"db2": 2, "db3": 2}

@@ -10,7 +10,7 @@ import pytest
 from polity_cli.services.units.dropins.layout import FALLBACK_UNIT_FOLDER
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import ONESHOT, SLEEPS, UNITS, answer, install, wait_for_problem
-from tests.support.releases import BEFORE_PINS, exported
+from tests.support.releases import V0_1_0, exported
 
 pytestmark = pytest.mark.release
 LINE = "service add var-data.mount pg --fence manual"
@@ -125,7 +125,7 @@ def test_a_standby_boots_without_usr_local_and_with_a_new_device_name_for_the_di
 def test_a_new_supervisor_adopts_the_files_of_an_earlier_release(site):
     db3 = site["db3"]
     db3.install(f"{UNITS}/old.service", SLEEPS)
-    db3.do(f"PYTHONPATH={exported(BEFORE_PINS, site.shared)} polity service add old")
+    db3.do(f"PYTHONPATH={exported(V0_1_0, site.shared)} polity service add old")
     wait_for_guard(db3, "old.service")
     assert db3.property("polity-service@old", "CanReload") == "yes"
     assert answer(db3, "who old")["term"] == 1

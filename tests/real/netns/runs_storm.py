@@ -4,8 +4,8 @@ One seed determines the faults, but not their timing (see `storm.py`). The judge
 commands recorded. After the storm both roles must have a running command, and each slot must have been run.
 
 In one kind of storm the agents recall the roles of failed nodes. In the other nothing is configured, and runs
-with short leases take the roles over. There the voter list changes too, and agents, hooks and runs of two
-earlier releases take part. In both kinds, faults must have hit holders that only beats had renewed.
+with short leases take the roles over. There the voter list changes too, and agents, hooks and runs of the
+latest release take part. In both kinds, faults must have hit holders that only beats had renewed.
 """
 
 from __future__ import annotations
@@ -33,8 +33,7 @@ from tests.support import hooks
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
 from tests.support.releases import (
-    BEFORE_HEARTBEATS,
-    BEFORE_TAKE_OVER,
+    LATEST,
     ROOT,
     exported,
     install,
@@ -48,10 +47,10 @@ PERIODS_S = {"hourly": 20.0, "nightly": 50.0}
 """No fault lasts so long, so each node is up at some time of each slot."""
 BOUNDS = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
 SHORT_LEASE = ("--lease", "2")
-OLDEST_NODE = "n2"
-"""Its agent and its runs are those of BEFORE_TAKE_OVER."""
+OLD_NODE = "n2"
+"""Its agent and its runs are those of the latest release."""
 OLD_RUNS_NODE = "n5"
-"""Its runs are those of BEFORE_HEARTBEATS, beside today's agent."""
+"""Its runs are those of the latest release, beside today's agent."""
 TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
@@ -64,7 +63,7 @@ _ORDERS = 0.4
 _LOOK_S = 0.1
 _LEAST_HANDOVERS, _LEAST_WRITES = 2, 20
 _WAIT_LIMIT_S = 150.0
-"""Old releases answer with the bound of the beats, and a change of the voters lengthens it."""
+"""Hooks answer with the bound of the beats, and a change of the voters lengthens it."""
 _HEARTBEATS_S = 4.0
 """How long a fault waits for a holder that only beats renew. Some sets of voters keep no beats."""
 _FIRST_HEARTBEATS_S, _CALM_S = 30.0, 240.0
@@ -334,18 +333,18 @@ def runs_storm(
     """
     env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
     env |= stallable(folder)
-    releases = [exported(commit, folder) for commit in (BEFORE_TAKE_OVER, BEFORE_HEARTBEATS) if take_over]
+    releases = [exported(LATEST, folder)] if take_over else []
     bounds = SHORT_LEASE if take_over else BOUNDS
     with (
         NetCluster(5, env=env, serf_config=hooks.SERF_CONFIG) as cluster,
         ExitStack() as disks,
-        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on={OLDEST_NODE: BOUNDS}) as runs,
+        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on={OLD_NODE: BOUNDS}) as runs,
     ):
         for node in cluster.nodes:
             disks.enter_context(small_disk(node))
         if take_over:
-            install(cluster[OLDEST_NODE], releases[0])
-            use(cluster[OLD_RUNS_NODE], releases[1])
+            install(cluster[OLD_NODE], releases[0])
+            use(cluster[OLD_RUNS_NODE], releases[0])
         try:
             assert cluster["n1"].polity("found", "--expect", "5", "--wait").returncode == OK
             runs.restart()

@@ -260,7 +260,7 @@ def test_heartbeats_resume_after_failures_that_outlasted_their_ledger_entries(wo
     assert world.renewers[-1].stopped_s
 
 
-def test_agents_of_earlier_versions_get_few_heartbeats(world):
+def test_voters_that_ignore_heartbeats_get_few_heartbeats(world):
     world.hold(bounds=Bounds.of_lease(2))
     world.old.update(NODES[1:])
     world.run(60)

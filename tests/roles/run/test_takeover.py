@@ -120,7 +120,7 @@ def test_a_role_that_does_not_qualify_for_failover_stays_with_its_holder(cluster
     assert cluster.ledger("n3").register("job").tenure.term == 1
 
 
-@pytest.mark.parametrize("leased", [True, False], ids=["this version", "an earlier version"])
+@pytest.mark.parametrize("leased", [True, False], ids=["marked", "unmarked"])
 def test_the_next_slot_runs_after_a_node_died_in_the_last_one(cluster, leased):
     n2_holds(cluster, leased=leased, slot="7", lease_s=9)
     held = acquire(cluster, NIGHTLY)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
-import sys
 from contextlib import closing
 from pathlib import Path
 
@@ -15,7 +13,6 @@ from polity_cli.core.client.addresses import Contact
 from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.roles.watch import outbox as outbox_module
 from polity_cli.roles.watch.outbox import Outbox
-from tests.support.releases import RELEASES, export
 from tests.support.watching import POLITY, add
 
 
@@ -316,23 +313,10 @@ def test_a_relative_path_in_a_removed_folder_is_an_error(
         Outbox("relative", ("exec",))
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASES)
-def test_addresses_survive_a_restart_and_earlier_versions_can_use_the_file(tmp_path, release):
+def test_addresses_survive_a_restart(tmp_path):
     path, contact = str(tmp_path / "state"), Contact("192.0.2.1", {"port": "5432"})
     with closing(Outbox(path, ["exec"])) as outbox:
         outbox.add(POLITY, "backup", 2, None, seen="now", node="n9")
         outbox.add(POLITY, "backup", 3, "n1", seen="now", node="n9", contact=contact)
     with closing(Outbox(path, ["exec"])) as outbox:
         assert [(c.address, c.tags) for c in outbox.pending("exec")] == [(None, {}), contact]
-    if not export(release, tmp_path):
-        pytest.skip(f"this checkout lacks the commit {release}")
-    name = "Spool" if release == "691cdb0" else "Outbox"
-    (module,) = (file for file in tmp_path.rglob("*.py") if f"class {name}:" in file.read_text())
-    program = f"""
-from {".".join(module.relative_to(tmp_path).with_suffix("").parts)} import {name}
-outbox = {name}({path!r}, ["exec"])
-print(*(change.term for change in outbox.pending("exec")))
-"""
-    done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True)
-    assert done.stdout == "2 3\n", done.stderr

@@ -93,7 +93,7 @@ def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition
 
 
 @pytest.mark.slow
-def test_a_job_of_the_last_release_keeps_its_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_job_of_the_first_release_keeps_its_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), is_private=True)
     script = f"""
 import json
@@ -101,7 +101,7 @@ from polity_cli.jobs.unit_files import Definition, JobUnits
 from polity_cli.jobs.schedule import Schedule
 print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/polity"])))
 """
-    source = releases.exported(releases.BEFORE_PINS, tmp_path)
+    source = releases.exported(releases.V0_1_0, tmp_path)
     old = json.loads(subprocess.check_output([sys.executable, "-c", script], cwd=source))
     for path, text in old.items():
         (tmp_path / os.path.basename(path)).write_text(text)
@@ -114,11 +114,11 @@ print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/p
 
 
 @pytest.mark.slow
-def test_a_job_without_catch_up_has_the_units_of_the_latest_release(tmp_path: Path) -> None:
+def test_a_job_has_the_units_of_the_latest_release(tmp_path: Path) -> None:
     script = f"""
-from polity_cli.jobs.definition import JobDefinition
-from polity_cli.jobs.schedule import Schedule
-from polity_cli.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.schedule import Schedule
+from polity_cli.services.jobs.unit_files import JobUnits
 print(*JobUnits.of("backup").files(JobDefinition{JOB[:7]!r}, ["/usr/bin/polity"]).values(), end="")
 """
     source = releases.exported(releases.LATEST, tmp_path)

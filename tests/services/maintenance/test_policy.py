@@ -18,9 +18,7 @@ from polity_cli.services.maintenance.pause import Pause
 from polity_cli.services.maintenance.pin import Pinning
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 
-SERVICE = WorkReport(
-    "db", origin=Origin.TIE, phase=Phase.UP, phase_s=60.0, seat="db", term=1, can_reload=True
-)
+SERVICE = WorkReport("db", origin=Origin.TIE, phase=Phase.UP, phase_s=60.0, seat="db", term=1)
 JOB = WorkReport("dump", kind=Kind.JOB, with_service="db")
 
 

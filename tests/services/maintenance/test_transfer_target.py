@@ -2,14 +2,9 @@
 
 import pytest
 
-from polity_cli.core.client.broadcast import SystemRandomness
 from polity_cli.core.client.leases import Leases
-from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.messages import Lease
 from polity_cli.core.consensus.places import Place
-from polity_cli.core.consensus.rescue import rescue
-from polity_cli.core.wire import voter_list_codec
 from polity_cli.services.maintenance.transfer_target import (
     STANDBY_WAIT_S,
     may_be_unqueued_standby,
@@ -96,20 +91,7 @@ def test_a_queue_entry_counts_even_if_a_voter_change_had_no_room_for_it(simulate
     assert standby_on(cluster.session("n4"), seat, "n4") == "present"
 
 
-def test_after_an_older_run_standby_state_is_known_only_for_nodes_with_a_newer_run(cluster):
-    for node, leased in (("n1", False), ("n2", True)):
-        cluster.session(node).elect("web", leased=leased)
-        cluster.session(node).recall("web")
-    assert [standby(cluster, node) for node in ("n2", "n3")] == [
-        "absent",
-        "unknown",
-    ]
-
-
-def test_a_rescue_is_not_mistaken_for_a_run_of_an_earlier_version(cluster, monkeypatch):
-    cluster.session("n1").elect("web", leased=True)
-    registers = {"web": cluster.ledger("n1").register("web")}
-    rescued = dict(rescue(registers, "n1", rng=SystemRandomness(), codec=voter_list_codec).registers)
-    log = [entry_of(rescued["web"].tenure, 0, is_chosen=True)]
-    monkeypatch.setattr(Session, "tenures", lambda *_, **__: log)
-    assert standby(cluster, "n2") == "absent"
+def test_an_earlier_election_for_the_role_does_not_leave_its_standbys_in_doubt(cluster):
+    cluster.session("n1").elect("web")
+    cluster.session("n1").recall("web")
+    assert standby(cluster, "n3") == "absent"

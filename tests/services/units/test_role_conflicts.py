@@ -52,7 +52,12 @@ NFS = Disk("srv.mount", "filer:/data")
         (SDB._replace(uuid="bb"), SDB, "accepted", ""),
         (SDB._replace(uuid=""), SDB, "refused", "warning:two_roles"),
         (Disk("srv.mount", "/dev/shared/data"), SDB, "warned", "warning:two_roles"),
-        (SDB, "srv.mount", "refused", "warning:two_roles"),  # an earlier version reports only the name
+        (
+            SDB,
+            "srv.mount",
+            "refused",
+            "warning:two_roles",
+        ),  # before its inspection, an agent reports only the name
         (SDB, "data.mount", "accepted", ""),
         (NFS._replace(unit="data.mount"), NFS, "refused", "error:two_roles"),
         (Disk("a.mount", "tmpfs"), Disk("b.mount", "tmpfs"), "accepted", ""),

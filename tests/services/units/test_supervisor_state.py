@@ -1,4 +1,4 @@
-"""How commands read a supervisor's state: from its record, or from an earlier release's status text."""
+"""How commands read a supervisor's state from its record."""
 
 import shutil
 from contextlib import nullcontext
@@ -21,14 +21,13 @@ from polity_cli.system.threads import run_in_thread
 
 SERVICE = ManagedService.of("web.service")
 LINE = SupervisorCommand(["polity"], ["--role=web"], ["web.service"])
-RUNS = "runs web.service for web (term 3)"
 BLOCKED = Record(Mode.BLOCKED, "any words", left="srv.mount is busy")
 
 
 @pytest.fixture(autouse=True)
 def unit(monkeypatch, tmp_path):
     """What systemd shows of the supervisor."""
-    shown = {"ActiveState": "active", "SubState": "running", "StatusText": "", "MainPID": "self"}
+    shown = {"ActiveState": "active", "SubState": "running", "MainPID": "self"}
     (tmp_path / "web").mkdir()
     monkeypatch.setattr(ManagedService, "runtime_folder", str(tmp_path / "web"))
     monkeypatch.setattr(ManagedService, "command", lambda service: LINE.command)
@@ -44,8 +43,7 @@ def listener(name):
     return control._listen(SERVICE, name, 0o600)
 
 
-def test_any_user_can_read_the_supervisor_state_while_a_request_is_pending(unit):
-    unit["StatusText"] = RUNS
+def test_any_user_can_read_the_supervisor_state_while_a_request_is_pending():
     end = supervisor()
     end.start(print)
     end.publish(Record(Mode.STOPPING))
@@ -54,7 +52,7 @@ def test_any_user_can_read_the_supervisor_state_while_a_request_is_pending(unit)
     )
     wait_for(lambda: end.orders.pending, 10, "the order")
     end.publish(BLOCKED)
-    assert state_of(SERVICE) == SupervisorState(True, BLOCKED, LINE, takes_orders=True)
+    assert state_of(SERVICE) == SupervisorState(True, BLOCKED, LINE)
     modes = {path.name: path.stat().st_mode & 0o777 for path in Path(SERVICE.runtime_folder).iterdir()}
     assert modes == {"record": 0o666, "control": 0o600}
     end.orders.finish("not now")
@@ -65,30 +63,16 @@ def test_a_later_version_may_add_keys_and_modes():
     assert Record.decode(b'{"mode": "new", "text": "words", "more": 1}') == Record(None, "words")
 
 
-def test_a_supervisor_that_starts_or_replaces_itself_is_waited_for(unit):
-    assert look_at(SERVICE) is None
-    listener("control").close()
-    unit["StatusText"] = "replaces its program"
+def test_a_supervisor_that_starts_or_replaces_itself_is_waited_for():
     assert look_at(SERVICE) is None
     listener("record").close()
-    unit["StatusText"] = RUNS
     assert look_at(SERVICE) is None
 
 
-def test_a_frozen_supervisor_is_an_error(unit, monkeypatch):
+def test_a_frozen_supervisor_is_an_error(monkeypatch):
     monkeypatch.setattr(control, "_ANSWER_S", 0.01)
-    unit["StatusText"] = RUNS
     with listener("record"), listener("control"), pytest.raises(Unfit, match="is not responding"):
         state_of(SERVICE, 0.01)
-
-
-def test_leftover_sockets_are_ignored_after_a_downgrade(unit):
-    unit["StatusText"] = RUNS
-    listener("control").close()
-    assert not state_of(SERVICE).takes_orders
-    listener("record").close()
-    with listener("control"):
-        assert state_of(SERVICE) == SupervisorState(True, Record(Mode.RUNNING, RUNS), LINE, takes_orders=True)
 
 
 def test_the_blocked_state_outlives_its_supervisor_until_the_next_one_starts(unit):
@@ -100,28 +84,6 @@ def test_the_blocked_state_outlives_its_supervisor_until_the_next_one_starts(uni
     assert state_of(SERVICE) == SupervisorState(False, BLOCKED, LINE)
     supervisor().publish(Record(Mode.STOPPING))
     assert state_of(SERVICE).record == Record(Mode.ENDED)
-
-
-@pytest.mark.parametrize(
-    "record",
-    [
-        Record(Mode.RUNNING, RUNS),
-        Record(Mode.PINNED, "runs a.mount, web.service for web#2 (term 3), pinned", seat=2),
-        Record(Mode.STANDING_BY, "standing by for web: db1 holds it", is_waiting=True),
-        Record(Mode.UNFIT, "does not stand by: web.service is masked"),
-        Record(Mode.BLOCKED, "blocked: a.mount: busy", left="a.mount: busy"),
-        Record(Mode.BLOCKED, "blocked: cannot check box", left="cannot check box", is_unchecked=True),
-        Record(Mode.LET_GO, "has let go of web.service, which keeps running"),
-        Record(
-            Mode.STOPPED,
-            "blocked.service was stopped, so this node does not stand by until `systemctl start` or a boot",
-        ),
-        Record(None, "waits for the voters: no quorum"),
-    ],
-)
-def test_the_status_text_of_an_earlier_release_is_converted_to_a_supervisor_state(unit, record):
-    unit["StatusText"] = record.text
-    assert state_of(SERVICE).record == record
 
 
 @pytest.mark.parametrize(

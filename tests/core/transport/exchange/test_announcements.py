@@ -120,12 +120,11 @@ def traffic(monkeypatch):
     return lambda *views, link=None, result=None: asyncio.run(announce(views, link, result))
 
 
-def test_a_current_agent_needs_no_events(traffic):
+def test_an_agent_needs_no_events(traffic):
     assert traffic(LINKED, link=link(DELIVERED)) == (0, 0)
 
 
-def test_older_agents_hooks_and_tagged_nodes_get_events(traffic):
-    assert traffic(LINKED, link=link(b"")) == (2, 0)
+def test_hooks_and_tagged_nodes_get_events(traffic):
     assert traffic(UNLINKED) == (2, 0)
     assert traffic(LINKED._replace(wants_events=True)) == (2, 0)
 

@@ -84,9 +84,9 @@ def test_the_socket_path_can_be_reused_with_a_long_node_name(tmp_path, node):
     assert [str(file) for file in tmp_path.iterdir()] == [path]
 
 
-def test_earlier_versions_find_the_socket_by_its_name(tmp_path):
-    with listen_locally(str(tmp_path / "socket")), socket.socket(socket.AF_UNIX) as earlier, chdir(tmp_path):
-        earlier.connect("socket")
+def test_the_socket_can_be_reached_by_its_name(tmp_path):
+    with listen_locally(str(tmp_path / "socket")), socket.socket(socket.AF_UNIX) as client, chdir(tmp_path):
+        client.connect("socket")
 
 
 @pytest.mark.slow

@@ -13,8 +13,6 @@ class Case(NamedTuple):
     views: tuple[tuple[int, ...], ...]
     """The nodes that each bootstrap sees with the voter tag."""
     attempts: int = 1
-    old: tuple[int, ...] = ()
-    """The indexes of the bootstraps that run 0.7.0."""
     is_overheard: bool = False
     """Whether requests also reach the other nodes, as through Serf. Any two views must then overlap."""
     checks_progress: bool = True
@@ -30,13 +28,12 @@ RETRIED = Case("retried", ((1, 2), (1, 2, 3)), attempts=2)
 SHIFTED = Case("shifted", ((1, 2), (2, 3)), is_overheard=True)
 BRIDGED = Case("bridged", ((1,), (1, 2), (2, 3)))
 APART = Case("apart", ((1,), (2,), (1, 2)))
-MIXED = BRIDGED._replace(name="mixed", old=(0, 2))
 
-SMALL = {GROWN: 8109, SHIFTED: 1555, BRIDGED: 10660, APART: 2945, MIXED: 10660}
+SMALL = {GROWN: 8109, SHIFTED: 1555, BRIDGED: 10660, APART: 2945}
 """The cases of CI, each with its number of states."""
 LARGE = {
     RETRIED: 33875,
-    Case("three overheard", ((1, 2), (1, 2, 3), (2, 3)), old=(2,), is_overheard=True): 96755,
+    Case("three overheard", ((1, 2), (1, 2, 3), (2, 3)), is_overheard=True): 96755,
     Case("two pairs", ((1, 2), (1, 2, 3), (3, 4))): 71764,
 }
 BUGS = {

@@ -15,10 +15,8 @@ Proposed records are stored and fetched at once too, since that changes no regis
 
 from __future__ import annotations
 
-import subprocess
 from functools import cache
 from itertools import combinations, count, permutations
-from types import ModuleType
 from typing import NamedTuple
 
 import pytest
@@ -38,12 +36,8 @@ from tests.proofs.model.search import Result, explore
 from tests.proofs.simulator.cluster import voter_set
 from tests.proofs.simulator.memory_ledger import MemoryLedger
 from tests.proofs.simulator.voter_lists import voter_id
-from tests.support.needs import demand
-from tests.support.releases import ROOT, respelled
 
 _RULE = QuorumPercentage(0.5, 1)
-_OLD_RELEASE = "02d51dd0"
-"""It finishes an earlier bootstrap only with exactly the same voters."""
 
 
 class World(NamedTuple):
@@ -102,12 +96,9 @@ class BootstrapSpace:
     def _begin(self, world: World) -> World:
         for index, view in enumerate(self._case.views):
             rng = Randomness([_attempt(world.ranks[index], 0)])
-            step = self._rules(index).start(_names(view), _polity(index), _RULE, now_s=0.0, rng=rng)
+            step = bootstrap.start(_names(view), _polity(index), _RULE, now_s=0.0, rng=rng)
             world = self._apply(world, index, *self._interned(index, step))
         return world
-
-    def _rules(self, index: int) -> ModuleType:
-        return _old_rules() if index in self._case.old else bootstrap
 
     def _recipients(self, number: int):
         index, _, message = self._messages.items[number]
@@ -129,7 +120,7 @@ class BootstrapSpace:
         return self._disks(after), self._replies(reply._replace(serial=0)), is_vote
 
     def _react(self, index: int, rank: int, machine: int, node: int, reply: int):
-        rules, state = self._rules(index), self._machines.items[machine]
+        rules, state = bootstrap, self._machines.items[machine]
         rng = Randomness([_attempt(rank, state.roll_calls)])
         step = rules.on_reply(state, f"n{node}", self._replies.items[reply], 0.0, rng, voter_list_codec)
         if step.state.phase.name == "YIELD" and state.roll_calls < self._case.attempts:
@@ -262,14 +253,3 @@ def _later_list(cluster_id: bytes) -> m.Offer:
     """Return the offer of a list that has none of the model's nodes."""
     record = VoterList(cluster_id, 3, (voter_set(9, rule=_RULE),))
     return epochs.offers(b"trimming", record, voter_list_codec, chosen=True)[0]
-
-
-@cache
-def _old_rules() -> ModuleType:
-    """Return the old state machine. Old voters only ignore more offers, which lost messages cover."""
-    command = ["git", "show", f"{_OLD_RELEASE}:polity_cli/consensus/bootstrap.py"]
-    shown = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
-    demand(f"there is no commit {_OLD_RELEASE} in this checkout" if shown.returncode else None)
-    module = ModuleType("old_bootstrap")
-    exec(respelled(shown.stdout), vars(module))
-    return module
