@@ -13,7 +13,7 @@ from polity_cli.core.membership.policy import Absence, VoterFacts, next_change
 from polity_cli.core.membership.readiness import why_not_ready
 from polity_cli.core.transport.port import Node
 from polity_cli.errors import BadConfiguration
-from tests.proofs.simulation.voter_list import released_policy
+from tests.proofs.simulation.voter_list import permanent_policy
 from tests.proofs.simulator.cluster import voter_set
 from tests.proofs.simulator.voter_lists import POLITY, voter_id
 
@@ -195,7 +195,7 @@ def test_permanent_voters_follow_the_rules_of_the_previous_release(size):
         }
         facts = facts._replace(absent=absent)
         settings = ReconcileSettings(strike_failed_after_s=rng.choice([None, 60]))
-        assert result(facts, settings) == result(facts, settings, released_policy), facts
+        assert result(facts, settings) == result(facts, settings, permanent_policy), facts
 
 
 def test_the_cluster_is_ready_only_if_any_node_may_be_lost():

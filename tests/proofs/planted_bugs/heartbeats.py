@@ -24,7 +24,7 @@ from tests.proofs.simulation.runs.heartbeats import (
     through_a_change,
     with_agents,
 )
-from tests.proofs.simulation.runs.plan import Incident, Kind, Lag
+from tests.proofs.simulation.runs.plan import Incident, Kind, Lag, without_lease_lists
 from tests.proofs.simulation.runs.takeover_bugs import service
 
 TROUBLE, CHANGES, DISKS, CUTS = map(RandomRuns, (in_trouble, through_a_change, on_stalled_disks, power_cut))
@@ -49,7 +49,7 @@ def _unheard(*steps, lease_s=10, breaks="B1", **options):
 def _under_one_lease_for_all(other_at_s, other_s):
     """The change of the voters hands on only the lease of VOTER_LIST. n3 keeps beats for another role."""
     return _unheard(
-        *new_agents(10.1, ("n1", "n2"), Kind.STOP_AGENT, "eca6b01"),
+        without_lease_lists("n1", "n2"),
         replace(10.6, "n4", "n3"),
         service(other_at_s, "n3", 10, role="other", seconds=other_s),
         lease_s=20,

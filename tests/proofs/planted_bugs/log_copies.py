@@ -44,7 +44,7 @@ def a_new_voter_keeps_the_time_of_the_voter_change(patch):
 
 
 @bug(ReplacedVoters("LC1"))
-def a_new_voter_copies_nothing_from_older_versions(patch):
+def a_new_voter_copies_nothing_from_hooks(patch):
     patch.setattr(log_copy, "_copy_from_quorum", lambda *_: None)
 
 

@@ -103,7 +103,7 @@ def an_agent_counts_from_an_earlier_serf_outage(patch):
 
 
 @bug(SimultaneousTakeOvers("E4", take_over.SERF_OUTAGES))
-def an_election_assumes_that_an_older_agent_has_no_serf(patch):
+def an_election_assumes_that_an_agent_has_no_serf_unless_it_reports_otherwise(patch):
     shipped = NodeReport.of
     patch.setattr(NodeReport, "of", lambda data: shipped({"serf_down_s": 3600.0, **data}))
 

@@ -2,11 +2,11 @@
 
 Jobs fail, roles move and are paused, while single voters miss decisions. Then new nodes replace the voters,
 one at a time or all at once. Their agents start to copy late, and some lose their first attempt halfway. A
-removed voter waits as `polity leave` does, and is then destroyed. In some schedules the first voters have an
-older version, which sends no pages.
+removed voter waits as `polity leave` does, and is then destroyed. In some schedules the first voters are
+hooks, which send no pages.
 
     LC1  every quorum of the new voters shows the latest terms as the first voters did, with reasons and times
-    LC2  each new voter has a failing job's runs back to its last success, unless the first voters were older
+    LC2  each new voter has a failing job's runs back to its last success, unless the first voters were hooks
 """
 
 import random
@@ -42,11 +42,11 @@ RUNS = 25
 
 
 class _Refresh:
-    def __init__(self, cluster, patch, rng, *, has_older_version):
+    def __init__(self, cluster, patch, rng, *, has_hooks):
         self.cluster = cluster
         self.patch = patch
         self.rng = rng
-        nodes = NEW if has_older_version else OLD + NEW
+        nodes = NEW if has_hooks else OLD + NEW
         self.copiers = {node: LogCopier(cluster.client(node), node, Stop()) for node in nodes}
         self.pages_until_fault = -1
         patch.setattr(Client.dialer, "ask_agents", self.ask_agents)
@@ -107,12 +107,12 @@ class _Refresh:
 def simulate(seed):
     """Run one schedule. Raises Violation."""
     rng = random.Random(seed)
-    has_older_version = seed % 3 == 2
+    has_hooks = seed % 3 == 2
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
         cluster = SessionCluster(6, patch, folder)
         cluster.bootstrap(3, MAJORITY)
         patch.setattr(log_store, "PAGE_ENTRIES", rng.choice([1, 30]))
-        refresh = _Refresh(cluster, patch, rng, has_older_version=has_older_version)
+        refresh = _Refresh(cluster, patch, rng, has_hooks=has_hooks)
         refresh.make_history()
         expected = refresh.logs("n1")
         if seed % 3 == 0:
@@ -128,5 +128,5 @@ def simulate(seed):
                 if differences := set(logs[role]) ^ set(expected[role]):
                     raise Violation(f"LC1: the log of {role} has changed in {max(differences)}")
             slots = {entry.slot for entry in cluster.ledger(node).history("backup", MAX_TERM, -1)} - {""}
-            if len(slots) < RUNS and not has_older_version:
+            if len(slots) < RUNS and not has_hooks:
                 raise Violation(f"LC2: {node} knows only {len(slots)} of {RUNS} runs")

@@ -2,7 +2,7 @@
 
 n1 holds the role and dies. The other nodes run the election at nearly the same time, while messages are lost,
 repeated and delayed. In some schedules an operator pauses the role, re-elects n1, or drains a candidate.
-In others only n1's Serf stops, and its agent, of this or an older version, keeps answering. In the rest,
+In others only n1's Serf stops or is partitioned, and its agent keeps answering. In the rest,
 some candidates are not eligible, and the role may be vacant.
 
     E1  at most one candidate is told that it holds the role, and none replaces a tenure of the operator
@@ -115,16 +115,16 @@ class TakeOverRace:
 
 
 class _HoldersAgent:
-    """n1's agent, with the shipped report. An older version does not report the state of its Serf."""
+    """n1's agent, with the shipped report. If it `keeps_serf`, only the gossip is interrupted."""
 
-    def __init__(self, cluster, *, is_old):
+    def __init__(self, cluster, *, keeps_serf):
         self.cluster = cluster
-        self.is_old = is_old
+        self.keeps_serf = keeps_serf
         self.store = store.ReportStore()
 
     def set_serf(self, status):
         self.cluster.status["n1"] = status
-        if not self.is_old:
+        if not self.keeps_serf:
             self.store.set_serf_reachable(status == "alive")
 
     def answer(self, settings, serf, agent, nodes, message, deadline):
@@ -135,7 +135,7 @@ class _HoldersAgent:
 def _stop_only_serf(race, patch):
     """Restart n1's Serf twice during elections, and then stop it permanently."""
     cluster, rng = race.cluster, race.rng
-    agent = _HoldersAgent(cluster, is_old=rng.random() < 0.3)
+    agent = _HoldersAgent(cluster, keeps_serf=rng.random() < 0.3)
     patch.setattr(Client.dialer, "ask_agents", agent.answer)
     gone = rng.choice(["failed", "left", None])
     cluster.faults = unreliable(rng.choice([0, 0.1]), 0.1, 0.1)
@@ -154,11 +154,11 @@ def _stop_only_serf(race, patch):
     race.run_together(*race.candidates(CANDIDATES))
     cluster.faults = ()
     race.run_together(*race.candidates(CANDIDATES))
-    if agent.is_old and race.winners:
-        raise Violation("E4: the role was taken from an older agent that answers")
+    if agent.keeps_serf and race.winners:
+        raise Violation("E4: the role was taken from an agent that answers and has its Serf")
     if len(race.winners) > 1:
         raise Violation(f"E1: the elections succeeded on {sorted(race.winners)}")
-    if not agent.is_old and not race.winners:
+    if not agent.keeps_serf and not race.winners:
         raise Violation("E3: a holder without Serf has kept its role")
 
 

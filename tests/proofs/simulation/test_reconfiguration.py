@@ -79,8 +79,8 @@ def test_schedules_with_changes_are_deterministic_on_real_ledgers_too(tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("every", [2, 4])
-def test_invariants_hold_in_changes_among_voters_of_earlier_versions(every, monkeypatch):
-    """They do not know messages about several roles: half of the voters, or a minority."""
+def test_invariants_hold_in_changes_among_voters_that_answer_no_batch(every, monkeypatch):
+    """Half of the voters, or a minority, never answer messages about several roles."""
     kinds: Counter[type] = Counter()
     shipped = handler.answer
 

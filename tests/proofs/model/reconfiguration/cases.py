@@ -74,7 +74,7 @@ class Case(NamedTuple):
     crowded: bool = False
     """Voters know more roles than fit into an answer by Serf; see `crowd.py`."""
     long_waits: bool = False
-    """Coordinators may wait so long that they ask role by role, as for voters of earlier versions."""
+    """Coordinators may wait so long that they ask role by role."""
 
     def by(self, ways: Ways) -> Case:
         """The same case with other ways to the voters."""
@@ -234,7 +234,7 @@ ROLE_BY_ROLE = across("1-other", "role-by-role", elect("A", 0, 2), crowded=True,
 """Roles that fit into no answer are carried over by themselves, and so are all if voters stay silent."""
 
 LONG_WAITS = across("1-3", "long-waits", elect("A", 0, 1), long_waits=True)
-"""Some voters do not answer messages about several roles, as those of earlier versions."""
+"""Some voters do not answer messages about several roles, as busy hooks may not."""
 
 TOMBSTONE = across("1-3", "tombstone", elect("A", 0, 2), elect("B", 5, 3, stands=True), ledgers="T-U")
 """A tombstone is carried over while its name comes back, and a new voter remembers its last holder."""

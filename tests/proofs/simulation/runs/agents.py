@@ -1,6 +1,6 @@
 """The processes that answer for a voter: its agent, with the shipped `HeartbeatVoter`, and its hook.
 
-Only the answers of today's agent have the memory of the beats. A hook answers Serf's queries whenever no
+Only the answers of the agent have the memory of the beats. A hook answers Serf's queries whenever no
 agent runs, and half of them if it is installed beside the agent.
 """
 
@@ -17,17 +17,23 @@ from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.system.stop import Stop
 from tests.proofs.simulation.runs.disks import Disk
 from tests.proofs.simulation.runs.process import Process
-from tests.proofs.simulation.runs.versions import TODAY, seen_by
 from tests.proofs.simulator.faults import Route, Way
 from tests.proofs.simulator.network import SimNet
 
 
+class SharedLedger(Ledger):
+    """A view of another ledger's connection, without the agent's memory of the heartbeats."""
+
+    def close(self):
+        """The connection belongs to the other ledger."""
+
+
 class Host:
-    """What answers on one node. `heartbeats` is None unless today's agent runs."""
+    """What answers on one node. `heartbeats` is None unless the agent runs."""
 
     def __init__(self, net, machines, ledger):
         self.node = ledger.node
-        self.agent_version = self.hook_version = TODAY
+        self.ages_leases = True
         self.has_hook_beside = False
         self.heartbeats = None
         self.disk = Disk(net, ledger._db)
@@ -40,9 +46,8 @@ class Host:
         """By route: the messages for a thread of the voter that waits for the disk."""
 
     def start_agent(self):
-        if self.agent_version == TODAY:
-            heartbeats, stop = self.heartbeats, self._stop = HeartbeatVoter(self._notify), Stop()
-            self._spawn("beats", lambda: _keep_heartbeats(heartbeats, self._ledger, stop))
+        heartbeats, stop = self.heartbeats, self._stop = HeartbeatVoter(self._notify), Stop()
+        self._spawn("beats", lambda: _keep_heartbeats(heartbeats, self._ledger, stop))
 
     def end_agent(self, *, is_orderly=False):
         self.heartbeats = None
@@ -62,11 +67,12 @@ class Host:
         """The voter gets Serf's event that its node has joined."""
         self.disk.set_speed(0.0)
         self._machines.boot(self.node)
+        self.ages_leases = True
         self.reader(self._net.agent(self.node) is not None).age_leases()
 
     def reader(self, is_agent, ledger=None):
         """The ledger as the agent or the hook sees it."""
-        seen = seen_by(self.agent_version if is_agent else self.hook_version, ledger or self._ledger)
+        seen = SharedLedger((ledger or self._ledger)._db)
         if is_agent and self.heartbeats is not None:
             seen.memory = self.heartbeats.memory
         return seen
@@ -100,14 +106,14 @@ class Host:
         if is_direct and agent is None:
             return
         ledger = self.reader(is_agent, ledger)
-        parcels = [it for it in parcels if not any(codec.is_kind(it.data, kind) for kind in ledger.unknown)]
         voter = Voter(ledger, DEFAULT_NAMESPACE, logger=_QUIET, on_change=self._notify)
         replies = voter.answer_all(
             [parcel.data for parcel in parcels], REPLY_BYTES if is_direct else codec.RESPONSE_BYTES
         )
         for parcel, reply in zip(parcels, replies, strict=True):
             self._reply(parcel, reply)
-        ledger.age_leases()  # as a hook does; an agent does so without a message too
+        if self.ages_leases:
+            ledger.age_leases()  # as a hook does; an agent does so without a message too
 
     def _reply(self, parcel, reply):
         self._net.observer.arrived(parcel, reply)

@@ -58,8 +58,8 @@ def under_a_command(seed: int) -> Schedule:
     if rng.random() < 0.5:
         steps.append(Incident(at_s + 0.1, last, Kind.RECALL))
     steps.append(RunPlan(at_s + 0.5, last, 5.0, wait=True, takes_over=True, bounds=Bounds.of_lease(3)))
-    old_voters = tuple(rng.sample((a, b, c, last), rng.choice((0, 0, 1, 2))))
-    return _schedule(seed, rng, steps)._replace(has_direct_way=rng.random() < 0.5, old_voters=old_voters)
+    slow_voters = tuple(rng.sample((a, b, c, last), rng.choice((0, 0, 1, 2))))
+    return _schedule(seed, rng, steps)._replace(has_direct_way=rng.random() < 0.5, slow_voters=slow_voters)
 
 
 def beside_a_long_lease(seed: int) -> Schedule:

@@ -13,7 +13,7 @@ from polity_cli.core.wire import codec
 from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.errors import LedgerError
 from tests.proofs.checkers.operation import Violation
-from tests.proofs.simulation.runs.versions import TODAY, seen_by
+from tests.proofs.simulation.runs.agents import SharedLedger
 from tests.proofs.simulator.network import Observer
 
 _FASTEST_CLOCK = 1.1
@@ -57,8 +57,7 @@ class CoverChecker(Observer):
         self._environment.machines.answering, ledger = node, self._net.ledger(node)
         readers = {
             "the agent": self._net.hosts[node].reader(is_agent=True),
-            "a hook": seen_by(TODAY, ledger),
-            "an earlier version": seen_by("4a22099b", ledger),
+            "a hook": SharedLedger(ledger._db),
         }
         for who, reader in readers.items():
             with suppress(LedgerError):
@@ -72,10 +71,7 @@ class CoverChecker(Observer):
             return
         node, now_s = parcel.target, self._net.now_s
         kept, rate = self._kept_until_s.setdefault(node, {}), self._environment.machines.rate(node)
-        try:
-            answer = codec.decode_reply(reply, REPLY_BYTES)
-        except codec.Garbled:  # 4a22099b answers `RenewMany` with the negative term of a bound
-            return
+        answer = codec.decode_reply(reply, REPLY_BYTES)
         if isinstance(answer, m.BeatReply):
             heartbeat, _ = codec.decode_with_serials(parcel.data, REPLY_BYTES)
             for lease, is_kept in zip(heartbeat.leases, answer.kept, strict=True):

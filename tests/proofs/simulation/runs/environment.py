@@ -34,7 +34,6 @@ from tests.proofs.simulation.runs.disks import play_disks
 from tests.proofs.simulation.runs.machines import Machines, NodeLedger
 from tests.proofs.simulation.runs.news import SimNews
 from tests.proofs.simulation.runs.process import Process, current
-from tests.proofs.simulation.runs.versions import seen_by
 from tests.proofs.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.proofs.simulator.network import DETECTION_S, Seeded, SimPort
 from tests.proofs.simulator.ports import SimLink
@@ -72,8 +71,8 @@ class Environment:
         self.reported_failed: set[str] = set()
         """Serf shows these nodes as failed on all other nodes, although they reach them."""
         self.ledgers: dict[str, NodeLedger] = {}
-        self.earlier_programs: set[str] = set()
-        """These programs are of a version that sends no beats, and reads no notes."""
+        self.without_heartbeats: set[str] = set()
+        """These programs renew their leases only on disk."""
         self._containers: dict[str, str] = {}
         for i, node in enumerate(self.nodes):
             path = ledger_path(folder, DEFAULT_NAMESPACE, node)
@@ -112,7 +111,9 @@ class Environment:
         )
         play_disks(patch, self.net.disk_of)
         has_agent = Follower.has_agent.fget
-        patch.setattr(Follower, "has_agent", property(lambda it: has_agent(it) and not self.is_earlier()))
+        patch.setattr(
+            Follower, "has_agent", property(lambda it: has_agent(it) and not self.lacks_heartbeats())
+        )
         patch.setattr(confirmer, "_heartbeat_threads", {})
         patch.setattr(Client, "dialer", _Dialer(self))
         patch.setattr(Stop, "wait", in_own_threads(self._wait, Stop.wait))
@@ -134,8 +135,8 @@ class Environment:
     def is_in_container(self) -> bool:
         return current().name in self._containers
 
-    def is_earlier(self) -> bool:
-        return current().name.rpartition(" in ")[2] in self.earlier_programs
+    def lacks_heartbeats(self) -> bool:
+        return current().name.rpartition(" in ")[2] in self.without_heartbeats
 
     def _place(self) -> str:
         return self._containers.get(current().name, self.folder)
@@ -224,8 +225,7 @@ class _Dialer(SimDialer):
 
     def ledger(self, settings, node, busy_timeout_s=0.0):
         path = ledger_path(settings.state_dir, settings.namespace, node)
-        if (ledger := self._environment.ledgers.get(path)) and self._environment.is_earlier():
-            ledger = seen_by("4a22099b", ledger)
+        ledger = self._environment.ledgers.get(path)
         return GivenLedger(lambda: ledger)
 
 

@@ -6,9 +6,8 @@ from random import Random
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.voter.heartbeats import STALL_S
 from tests.proofs.simulation.runs.bugs import plan_of
-from tests.proofs.simulation.runs.plan import Incident, Kind, Lag
+from tests.proofs.simulation.runs.plan import Incident, Kind, Lag, without_lease_lists
 from tests.proofs.simulation.runs.takeover_bugs import service
-from tests.proofs.simulation.runs.versions import EARLIER, TODAY
 
 THREE, FIVE = (tuple(f"n{i}" for i in range(count)) for count in (3, 5))
 
@@ -25,8 +24,8 @@ def at_all(at_s, nodes, kind, *to):
     return [Incident(at_s, node, kind, to) for node in nodes]
 
 
-def new_agents(at_s, nodes, end=Kind.KILL_AGENT, version=TODAY, after_s=0.05):
-    return at_all(at_s, nodes, end) + at_all(at_s + after_s, nodes, Kind.START_AGENT, version)
+def new_agents(at_s, nodes, end=Kind.KILL_AGENT, after_s=0.05):
+    return at_all(at_s, nodes, end) + at_all(at_s + after_s, nodes, Kind.START_AGENT)
 
 
 def reboots(at_s, nodes, after_s=0.05):
@@ -49,17 +48,17 @@ def _trouble(rng, at_s, nodes):
     """One thing that goes wrong, often on most nodes at once: a quorum hides the faults of the others."""
     some = tuple(rng.sample(nodes, rng.choice((1, len(nodes) - 1, len(nodes)))))
     node, lasts_s = rng.choice(nodes), rng.choice((0.3, 1.5, 6.0))
-    end, version = rng.choice((Kind.KILL_AGENT, Kind.STOP_AGENT)), rng.choice((TODAY, *EARLIER))
+    end = rng.choice((Kind.KILL_AGENT, Kind.STOP_AGENT))
     healed = Incident(at_s + 2 * lasts_s, "all", Kind.CLEAR)
     kinds = rng.choice(((m.Beat,), (m.Beat,), (m.Renew,), (m.Accept, m.Stand, m.Announce)))
     return rng.choice(
         (
-            new_agents(at_s, some, end, TODAY, rng.choice((0.05, lasts_s))),
-            new_agents(at_s, some, end, version) + new_agents(at_s + 2 * lasts_s, some),
+            new_agents(at_s, some, end, rng.choice((0.05, lasts_s))),
+            new_agents(at_s, some, end) + new_agents(at_s + 2 * lasts_s, some),
             reboots(at_s, some[1:] or some, rng.choice((0.05, lasts_s))),
             stalls(at_s, some, rng.choice((lasts_s, 12.0)), rng.choice(("0.2", "2", "inf"))),
             [*new_agents(at_s, some, Kind.STOP_AGENT), *stalls(at_s + 0.01, some, 6.0)],
-            at_all(at_s, some, Kind.HOOK, version),
+            at_all(at_s, some, Kind.HOOK),
             [Lag(at_s, at_s + 2 * lasts_s, kinds, some, rng.choice((0.3, 2.0, inf)))],
             [Incident(at_s, node, Kind.PAUSE), Incident(at_s + lasts_s, node, Kind.RESUME)],
             [Incident(at_s, node, rng.choice((Kind.ISOLATE_HOLDER, Kind.CUT_OFF_HOLDER, Kind.LOSE))), healed],
@@ -70,7 +69,7 @@ def _trouble(rng, at_s, nodes):
 
 
 def in_trouble(seed):
-    """Services of two roles, some with seats or of earlier versions, meet any trouble."""
+    """Services of two roles, some with seats or without heartbeats, meet any trouble."""
     rng = Random(seed)
     nodes = FIVE if seed % 3 == 2 else THREE
     seats, steps = rng.choice((1, 1, 1, 2)), []
@@ -104,7 +103,7 @@ def through_a_change(seed):
     if rng.random() < 0.3:
         steps += stalls(at_s - 1.0, (b,), 12.0, rng.choice(("2", "5")))
     if rng.random() < 0.6:  # the change then hands on one lease for all roles
-        steps += new_agents(at_s - 0.2, rng.choice(((a,), (a, b))), version=rng.choice(EARLIER))
+        steps.append(without_lease_lists(*rng.choice(((a,), (a, b)))))
     if rng.random() < 0.4:  # the change stays in its joint epoch for a while
         steps.append(
             Lag(at_s, at_s + 5.0, (m.ListLeases, m.RenewMany, m.Renew), rng.choice(((c, d), FIVE)), 2.0)
@@ -146,7 +145,7 @@ def power_cut(seed):
             (new_agents(after_s, [waiter, third], end), after_s),
             (reboots(before_s, [third]), at_s),
             (reboots(after_s, [third]), after_s),
-            (at_all(5.0, FIVE, Kind.HOOK, TODAY), at_s),
+            (at_all(5.0, FIVE, Kind.HOOK), at_s),
             (stalls(5.0, FIVE, 3.0), at_s),
             ([replace(before_s, waiter, waiter, third, *others)], at_s),
         )

@@ -117,7 +117,7 @@ def draw(seed: int) -> Script:
         policy=policy,
         ends_vacant=False,
         has_survivor=False,
-        old_voters=(),
+        slow_voters=(),
     )
     orders = [order for _ in range(rng.randrange(2, 6)) for order in _draw_orders(rng, nodes)]
     unfit = ((rng.choice(nodes[:3]), SPAN_S * rng.random()),) if rng.random() < 0.3 else ()

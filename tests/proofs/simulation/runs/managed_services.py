@@ -75,7 +75,7 @@ class Repair(Enum):
     PAUSE = "a user pauses the role"
     PIN = "a user pins the role to it"
     PIN_ALL = "a user pins all services"
-    OLD_UNPIN = "a user unpins the role with version 0.2.0"
+    BARE_UNPIN = "the pin ends before the pause is restored"
     RESUME = "a user resumes the role"
     RESCUE = "a user makes it the only voter"
     KILL = "the latest command is killed"
@@ -302,7 +302,7 @@ class ServiceSimulation(Simulation):
                 self._as_user("n2", partial(self._pin, on=node))
             case Repair.PIN_ALL:
                 self._as_user("n2", partial(self._pin, roles=()))
-            case Repair.OLD_UNPIN:
+            case Repair.BARE_UNPIN:
                 self._end_pin()
                 self._ask("n2", _unpin_only_the_lock)
             case Repair.RESUME:

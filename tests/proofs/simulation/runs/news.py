@@ -28,7 +28,7 @@ class SimNews(NoNews):
 
     def wait(self, subscription, timeout_s, stop):
         net, process = self._environment.net, current()
-        if not net.agent(self._node) or net.hosts[self._node].agent_version == "290e780":
+        if not net.agent(self._node):
             subscription.changed |= dict.fromkeys(subscription.served, MAX_TERM)  # the end of the agent
             self.cancel(subscription)
         elif not self._is_in_container:

@@ -15,6 +15,7 @@ from random import Random
 from typing import NamedTuple
 
 from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.consensus import messages as m
 from polity_cli.core.wire import codec
 from polity_cli.roles.run.spec import Bounds, HealthCheck
 from tests.proofs.simulator.faults import Parcel
@@ -49,9 +50,8 @@ class RunPlan(NamedTuple):
     and just after the end of the command. Then the nodes of `isolated_after` are cut off in turn.
 
     If `in_container`, the run has a container of its own: it ignores the locks of other runs, and finds no
-    ledger. If it `is_old`, it behaves like a run of 290e780: it marks no tenure, and knows of no queue.
-    Unless it `heartbeats`, it confirms and waits like a run of 4a22099b. If it `is_healthy`, nothing may stop
-    it. If it `is_block`, it is a block of Python in a program.
+    ledger. Unless it `heartbeats`, it renews its lease only on disk. If it `is_healthy`, nothing may stop it.
+    If it `is_block`, it is a block of Python in a program.
 
     With `health`, the checks fail from `sick_after_s` after the start. From `stuck_after_s` on, the runner's
     main thread hangs until it gets TERM, while its other threads go on.
@@ -77,7 +77,6 @@ class RunPlan(NamedTuple):
     conflict_exit_code: int = 3
     takes_over: bool = False
     wait_for_s: float = inf
-    is_old: bool = False
     stalls: tuple[Stall, ...] = ()
     seats: int = 1
     heartbeats: bool = True
@@ -122,8 +121,8 @@ class Kind(Enum):
     UPGRADE = "its agent is replaced by a newer one"
     KILL_AGENT = "its agent is killed"
     STOP_AGENT = "its agent is stopped"
-    START_AGENT = "its agent starts unless it runs; to: the version"
-    HOOK = "a hook answers beside its agent; to: the version"
+    START_AGENT = "its agent starts unless it runs"
+    HOOK = "a hook answers beside its agent"
     STALL = "its disk changes its speed; to: the seconds of a commit"
 
 
@@ -153,14 +152,22 @@ class Lag(NamedTuple):
         return () if self.by_s == inf else (parcel._replace(due_s=parcel.due_s + self.by_s),)
 
 
+def without_lease_lists(*nodes: str) -> Lag:
+    """These voters never answer about many leases, so a voter change hands on one bound for all roles."""
+    return Lag(0.0, inf, (m.ListLeases, m.RenewMany), nodes)
+
+
 class Schedule(NamedTuple):
     """If `ends_vacant`, only `polity run` fills the role and never keeps it, so the role must be free at the
     end.
 
     `policy` is the failover policy of all agents, if any. Messages travel directly too if `has_direct_way`.
-    `rates` has the speeds of the first nodes' clocks, and `old_voters` the nodes with voters of 290e780. If
-    `has_survivor`, all runs but one die at the end, with the holder's node. A command must start between the
-    two times of `due`. The judge of leases (`cover.py`) looks every `probe_s` seconds.
+    `rates` has the speeds of the first nodes' clocks. If `has_survivor`, all runs but one die at the end, with
+    the holder's node. A command must start between the two times of `due`. The judge of leases (`cover.py`)
+    looks every `probe_s` seconds.
+
+    The `slow_voters` are `without_lease_lists`. Until their next boot, the `unaged_ledgers` do not record how
+    far their leases have run, as in the ledgers that early snapshots have left.
     """
 
     seed: int
@@ -171,11 +178,12 @@ class Schedule(NamedTuple):
     policy: FailoverPolicy | None = None
     has_direct_way: bool = False
     rates: tuple[float, ...] = ()
-    old_voters: tuple[str, ...] = ()
+    slow_voters: tuple[str, ...] = ()
     has_survivor: bool = False
     due: tuple[float, float] | None = None
     lags: tuple[Lag, ...] = ()
     probe_s: float = inf
+    unaged_ledgers: tuple[str, ...] = ()
 
 
 _NETWORK = (Kind.CLEAR,) * 4 + (Kind.PART,) * 6 + (Kind.SCATTER, Kind.SCATTER, Kind.REACH_FEW, Kind.LOSE)
@@ -196,8 +204,8 @@ def draw(seed: int) -> Schedule:
     rng = Random(seed)
     schedule = _draw_without_takeover(seed, rng)
     nodes = tuple(f"n{i}" for i in range(int(schedule.shape)))
-    old_share = rng.choice((0.0, 0.0, 0.4))
-    runs = [plan._replace(is_old=rng.random() < old_share) for plan in schedule.runs]
+    slow_share = rng.choice((0.0, 0.0, 0.4))
+    runs = [plan._replace(heartbeats=rng.random() >= slow_share) for plan in schedule.runs]
     incidents = list(schedule.incidents)
     if takes_over := seed % 3 != 0:
         runs = [_with_takeover(rng, plan) for plan in runs]
@@ -218,13 +226,13 @@ def draw(seed: int) -> Schedule:
         runs=tuple(_with_limits(limits, plan) for plan in runs),
         incidents=tuple(sorted(incidents, key=lambda incident: incident.at_s)),
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in nodes),
-        old_voters=tuple(node for node in nodes if rng.random() < old_share),
+        slow_voters=tuple(node for node in nodes if rng.random() < slow_share),
         has_survivor=takes_over,
     )
 
 
 def _with_limits(rng: Random, plan: RunPlan) -> RunPlan:
-    if plan.is_old or rng.random() < 0.7:
+    if rng.random() < 0.7:
         return plan
     check = HealthCheck("check", rng.choice((0.5, 2.0)), 1.0, rng.choice((1, 3)), rng.choice((0.0, 3.0)))
     return plan._replace(
@@ -245,8 +253,6 @@ def _with_takeover(rng: Random, plan: RunPlan) -> RunPlan:
         )
         for _ in range(rng.choice((0, 0, 1, 3)))
     )
-    if plan.is_old:
-        return plan._replace(stalls=stalls)
     return plan._replace(
         stalls=stalls,
         seconds=rng.choice((plan.seconds, 15.0)),

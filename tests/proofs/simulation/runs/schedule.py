@@ -40,7 +40,6 @@ from tests.proofs.simulation.runs.block import Block
 from tests.proofs.simulation.runs.call import Call
 from tests.proofs.simulation.runs.cover import CoverChecker
 from tests.proofs.simulation.runs.environment import Environment
-from tests.proofs.simulation.runs.old_runs import play_old_runs
 from tests.proofs.simulation.runs.plan import (
     DISTURBED_S,
     SPAN_S,
@@ -50,10 +49,10 @@ from tests.proofs.simulation.runs.plan import (
     RunPlan,
     Schedule,
     draw,
+    without_lease_lists,
 )
 from tests.proofs.simulation.runs.process import Process, current
 from tests.proofs.simulation.runs.takeovers import TakeoverChecker
-from tests.proofs.simulation.runs.versions import TODAY
 from tests.proofs.simulator.faults import Drop, Only, Parcel, Way
 from tests.proofs.simulator.sessions import session_method
 from tests.proofs.simulator.voter_lists import FIXED, ROLE
@@ -89,9 +88,9 @@ class Simulation:
         self.takeovers = 0
         self._takeover_checker = TakeoverChecker(self.environment.net.clock, self._plan_of)
         self.environment.machines.rates.update(zip(self.environment.nodes, schedule.rates, strict=False))
-        for node in schedule.old_voters:
-            host = self.environment.net.hosts[node]
-            host.agent_version = host.hook_version = "290e780"
+        for node in schedule.unaged_ledgers:
+            self.environment.net.hosts[node].ages_leases = False
+        self._lags = (*schedule.lags, without_lease_lists(*schedule.slow_voters))
 
     def run(self) -> None:
         """Raises Violation."""
@@ -107,7 +106,6 @@ class Simulation:
             self._takeover_checker.set_up(patch)
             for method in self.stalled:
                 patch.setattr(*session_method(method), self._with_stalls(method))
-            play_old_runs(patch, lambda: (plan := self._plan_of(current().name)) is not None and plan.is_old)
             self._set_faults()
             for node in self.environment.nodes:
                 if self.schedule.has_direct_way:
@@ -194,8 +192,8 @@ class Simulation:
             )
 
     def _add(self, plan: RunPlan, name: str) -> Call:
-        if plan.is_old or not plan.heartbeats:
-            self.environment.earlier_programs.add(name)
+        if not plan.heartbeats:
+            self.environment.without_heartbeats.add(name)
         kind = Block if plan.is_block else Call
         self.calls.append(kind(self.environment, plan, name, self._note, self._on_end))
         self._by_name[name] = self.calls[-1]
@@ -210,7 +208,7 @@ class Simulation:
 
     def _set_faults(self, *faults: Fault) -> None:
         """Set the faults of the network, in addition to the cuts between nodes."""
-        self.environment.net.faults = (self._cut, Only(Way.NEWS, Drop(0.3)), *self.schedule.lags, *faults)
+        self.environment.net.faults = (self._cut, Only(Way.NEWS, Drop(0.3)), *self._lags, *faults)
 
     def _cut(self, parcel: Parcel, chance: Random) -> Sequence[Parcel]:
         return () if self.environment.is_cut(parcel.source, parcel.target) else (parcel,)
@@ -270,12 +268,8 @@ class Simulation:
             case Kind.KILL_AGENT | Kind.STOP_AGENT:
                 net.stop_agent(node, is_orderly=incident.kind is Kind.STOP_AGENT)
             case Kind.START_AGENT if net.agent(node) is None:
-                (net.hosts[node].agent_version,) = incident.to
                 net.start_agent(node)
-            case Kind.UPGRADE if not net.is_up(node):
-                net.hosts[node].agent_version = net.hosts[node].hook_version = TODAY
             case Kind.HOOK:
-                (net.hosts[node].hook_version,) = incident.to
                 net.hosts[node].has_hook_beside = True
             case Kind.STALL:
                 net.hosts[node].disk.set_speed(float(incident.to[0]))

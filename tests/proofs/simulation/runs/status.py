@@ -86,13 +86,12 @@ _OF_CLUSTER = {
 
 
 class Script(NamedTuple):
-    """The faults of each episode come in their order, and end together. `old` nodes have runs of 290e780."""
+    """The faults of each episode come in their order, and end together."""
 
     episodes: tuple[tuple[Fault, ...], ...]
     seed: int = 0
     has_agents: bool = True
     retries: int = 0
-    old: tuple[str, ...] = ()
 
 
 class _Command(NamedTuple):
@@ -210,8 +209,7 @@ class Watched(Simulation):
 
     def _plan(self, node: str, **fields) -> RunPlan:
         now_s = self.environment.net.now_s
-        is_old = node in self.script.old and now_s > _FIRST_FAULT_S  # a run of today records the role first
-        return RunPlan(now_s, node, bounds=_BOUNDS, takes_over=not is_old, is_old=is_old)._replace(**fields)
+        return RunPlan(now_s, node, bounds=_BOUNDS, takes_over=True)._replace(**fields)
 
     def _runs(self, role: str) -> list:
         return [call for call in self.calls if call.plan.role == role and not call.is_over]
@@ -356,8 +354,7 @@ class Watched(Simulation):
 def draw(seed: int) -> Script:
     rng = Random(f"faults {seed}")
     episodes = tuple(tuple(rng.sample(list(Fault), rng.choice((1, 2, 3)))) for _ in range(2))
-    old = (rng.choice(_WORKERS),) if rng.random() < 0.3 else ()
-    return Script(episodes, seed, rng.random() < 0.5, rng.choice((0, 0, 2)), old)
+    return Script(episodes, seed, rng.random() < 0.5, rng.choice((0, 0, 2)))
 
 
 def simulate(script: Script | int) -> Watched:

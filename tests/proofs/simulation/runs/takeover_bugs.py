@@ -176,8 +176,7 @@ def _(patch: Patch) -> None:
 
 
 def reboot(at_s: float, *nodes: str) -> list[Incident]:
-    """Old voters come back in today's version."""
-    return [Incident(at_s, node, kind) for node in nodes for kind in (Kind.CRASH, Kind.UPGRADE, Kind.RESTART)]
+    return [Incident(at_s, node, kind) for node in nodes for kind in (Kind.CRASH, Kind.RESTART)]
 
 
 def _after_reboot(patch: Patch, change: str) -> None:
@@ -216,7 +215,7 @@ def _(patch: Patch) -> None:
 
 
 def under_a_bound(*steps: RunPlan | Incident, slot: str = "") -> Schedule:
-    """The command on n0 runs until about 40 s. As n1 is old, n3 learns by 15 s only a bound for all roles."""
+    """The command on n0 runs until about 40 s. As n1 is slow, n3 learns by 15 s only a bound for all roles."""
     return plan_of(
         Incident(0.5, "n0", Kind.UNLINK, ("n3", "n4")),
         Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
@@ -226,7 +225,7 @@ def under_a_bound(*steps: RunPlan | Incident, slot: str = "") -> Schedule:
         Incident(8.4, "n4", Kind.CRASH),
         *steps,
         shape="5",
-    )._replace(old_voters=("n1",))
+    )._replace(slow_voters=("n1",))
 
 
 RECALLED = Incident(21.0, "n3", Kind.RECALL), RunPlan(22.0, "n3", wait=True)
@@ -241,7 +240,7 @@ def _(patch: Patch) -> None:
     Bug.REBOOT_REVIVES,
     "T5",
     plan_of(
-        # Old voters make the change record a bound for all roles.
+        # Slow voters make the change record a bound for all roles.
         RunPlan(1.0, "n0", 3.0, role="nightly", bounds=LONG_BOUNDS),
         Incident(2.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
         service(35.0, "n0", 3),
@@ -249,7 +248,7 @@ def _(patch: Patch) -> None:
         *reboot(37.0, "n2"),
         Incident(39.0, "n0", Kind.CRASH),
         shape="5",
-    )._replace(has_direct_way=True, due=(39.0, 42.5), old_voters=("n2", "n3", "n4")),
+    )._replace(has_direct_way=True, due=(39.0, 42.5), slow_voters=("n2", "n3", "n4")),
 )
 def _(patch: Patch) -> None:
     patch.setattr(leases, "age", lambda db: None)

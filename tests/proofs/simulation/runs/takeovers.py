@@ -80,7 +80,7 @@ class TakeoverChecker:
         if tenure.is_vacant:
             return False
         plan = self._origins[tenure.claim].plan
-        return plan is None or plan.keep or plan.is_old
+        return plan is None or plan.keep
 
     def evaluate(self, events: Sequence[Event]) -> int:
         """Return the number of take-overs. Raises Violation."""
@@ -100,7 +100,7 @@ class TakeoverChecker:
             taken = f"{taker.who} took term {tenure.term - 2} from {holder.who}"
             if not taker.plan.takes_over:
                 raise Violation(f"T2: {taken}, although it was not asked to take over")
-            if holder.plan is None or holder.plan.keep or (holder.plan.is_old and not holder.plan.slot):
+            if holder.plan is None or holder.plan.keep:
                 raise Violation(f"T2: {taken}, who needs no lease")
             command = commands.get((holder.who, tenure.term - 2))
             if command is not None and _was_disturbed(command, holder.plan, taker):

@@ -3,7 +3,6 @@
 import pytest
 
 from polity_cli.roles.run.releasing import abandoned_roles
-from polity_cli.services.maintenance import arrival
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.simulation.runs.managed.machine import Machine
 from tests.proofs.simulation.runs.moves.clusters import play
@@ -35,15 +34,11 @@ def late_supervisor(monkeypatch):
 
 
 def release_any_term(patch):
-    """This is what 0.9.0 does."""
     patch.setattr(abandoned_roles, "was_given", lambda *_: False)
 
 
 @pytest.mark.parametrize("name", MOVES)
-@pytest.mark.parametrize("is_old", [False, True])
-def test_the_service_moves_once(monkeypatch, name, is_old):
-    if is_old:
-        release_any_term(monkeypatch)
+def test_the_service_moves_once(monkeypatch, name):
     releases, shipped = [], abandoned_roles._recall
 
     def recall(*arguments):
@@ -52,7 +47,7 @@ def test_the_service_moves_once(monkeypatch, name, is_old):
 
     monkeypatch.setattr(abandoned_roles, "_recall", recall)
     assert [node for node, _ in play(MOVES[name]).starts] == ["n0", "n1", "n2", "n0"]
-    assert releases == [is_old]
+    assert releases == [False]
 
 
 def test_a_request_for_the_disk_does_not_end_the_pause():
@@ -67,8 +62,7 @@ def test_injected_bug_the_request_for_the_disk_is_released(monkeypatch):
 
 
 @pytest.mark.parametrize("name", MOVES)
-def test_injected_bug_the_release_counts_as_a_failed_start(monkeypatch, name):
+def test_injected_bug_a_moved_role_is_released(monkeypatch, name):
     release_any_term(monkeypatch)
-    monkeypatch.setattr(arrival, "is_requested_move", lambda *_: False)
     with pytest.raises(Violation, match="C3"):
         play(MOVES[name])

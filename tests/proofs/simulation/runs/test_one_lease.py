@@ -59,7 +59,8 @@ def draw(seed: int) -> Schedule:
         ends_vacant=False,
         has_direct_way=True,
         rates=tuple(rng.choice((0.9, 1.0, 1.1)) for _ in range(5)),
-        old_voters=(holder, waiter, third) if is_upgraded else (),
+        slow_voters=(holder, waiter, third) if is_upgraded else (),
+        unaged_ledgers=(holder, waiter, third) if is_upgraded else (),
         due=(at_s, at_s + lease_s / 0.9 + (1.5 if is_starting else 0.5)),
     )
 

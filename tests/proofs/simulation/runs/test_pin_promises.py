@@ -86,7 +86,7 @@ def test_the_outcome_of_a_pin_matches_the_state_of_the_node(state, form, expecte
     assert bool(said) == bool(message), said
 
 
-def test_a_running_service_is_also_noticed_under_an_earlier_supervisor(monkeypatch):
+def test_a_running_service_is_also_noticed_before_its_supervisor_reports_it(monkeypatch):
     shipped = Reporter.describe
     monkeypatch.setattr(Reporter, "describe", lambda self, running_service="", **rest: shipped(self, **rest))
     outcome, said = _pin("disk pin, started", ON)

@@ -5,7 +5,6 @@ import pytest
 from polity_cli.roles.run import pins
 from polity_cli.roles.run.holding.renewals import Renewals
 from polity_cli.roles.run.holding.renewer import Renewer
-from polity_cli.roles.run.reporter import Reporter
 from polity_cli.services.maintenance import pin
 from polity_cli.services.units.supervisor.work_lock_manager import WorkLockManager
 from tests.proofs.checkers.operation import Violation
@@ -56,7 +55,7 @@ def test_a_failed_mount_is_not_reported_as_success():
     "end",
     [
         pytest.param([Incident(14.0, "n1", Care.UNPIN)], id="unpin"),
-        pytest.param([Incident(14.0, "n1", Repair.OLD_UNPIN)], id="an earlier version's unpin"),
+        pytest.param([Incident(14.0, "n1", Repair.BARE_UNPIN)], id="only the lock is unpinned"),
         pytest.param(
             [Incident(12.0, "n1", Kind.CRASH, ("20",)), Incident(25.0, "n1", Act.UNBLOCK)], id="unblock"
         ),
@@ -72,14 +71,6 @@ def test_resuming_or_pinning_to_another_node_is_refused_while_pinned():
     resume, second_pin = done.complaints
     assert "was pinned while it was paused" in resume
     assert "is pinned to n1" in second_pin
-
-
-def test_a_disk_pin_is_refused_if_the_supervisor_runs_an_older_version(monkeypatch):
-    shipped = Reporter.describe
-    monkeypatch.setattr(Reporter, "describe", lambda self, can_pin_disk=False, **rest: shipped(self, **rest))
-    done = _play(PAUSE, PIN)
-    assert done.complaints[0].endswith("its supervisor on n1 is running an older version")
-    assert not _starts_after(done, 4.0)
 
 
 def test_the_work_lock_alone_prevents_pinning_a_disk_that_is_in_use(monkeypatch):

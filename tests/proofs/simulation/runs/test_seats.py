@@ -54,10 +54,8 @@ class Fleet(Simulation):
         check_runs(self.events)
 
 
-def play(runs, incidents=(), *, shape="5", kills=(), seed=0, has_agents=True, old=()):
-    schedule = Schedule(
-        seed, shape, tuple(runs), tuple(incidents), True, has_direct_way=has_agents, old_voters=old
-    )
+def play(runs, incidents=(), *, shape="5", kills=(), seed=0, has_agents=True):
+    schedule = Schedule(seed, shape, tuple(runs), tuple(incidents), True, has_direct_way=has_agents)
     with TemporaryDirectory(dir=IN_MEMORY) as folder:
         with patch.dict(FIXED, {"20": TWENTY}):
             fleet = Fleet(schedule, folder, kills)
@@ -117,7 +115,7 @@ def test_waiters_are_woken_for_each_seat_in_order_and_do_not_contend(ends):
 
 def test_waiters_get_a_turn_without_notifications():
     runs = [waiter(1, n, 3, 2, in_container=True) for n in range(3)]
-    fleet = play(runs, shape="3", old=("n0", "n1", "n2"))
+    fleet = play(runs, shape="3")
     assert (len(fleet.starts()), fleet.most_at_once()) == (3, 2)
 
 

@@ -34,12 +34,11 @@ def test_a_bug_of_the_model_is_found_in_the_real_code(bug: Bug, monkeypatch: pyt
         simulate(0, schedule)
 
 
-@pytest.mark.parametrize("old_voters", [(), NODES], ids=["new voters", "old voters"])
 @pytest.mark.parametrize("fault", [Kind.CRASH, Kind.PART], ids=["power cut", "partition"])
-def test_a_service_is_back_half_a_second_after_its_lease(fault: Kind, old_voters: tuple[str, ...]) -> None:
+def test_a_service_is_back_half_a_second_after_its_lease(fault: Kind) -> None:
     runs = (service(1.0 + i, node, 2, seconds=10.0) for i, node in enumerate(NODES))
     schedule = plan_of(*runs, Incident(8.0, "n0", fault, ("n0",)))
-    second = commands(schedule._replace(has_direct_way=True, old_voters=old_voters))[1]
+    second = commands(schedule._replace(has_direct_way=True))[1]
     assert second.node == "n1"
     assert second.began < 8.0 + 2.5
 
@@ -63,14 +62,6 @@ def test_a_lease_that_ran_when_all_voters_went_down_resumes_at_their_boot() -> N
         )
     )
     assert 17.0 <= ran[1].began - 40.0 < 19.0
-
-
-@pytest.mark.parametrize(("slot", "takeovers"), [("monday", 1), ("", 0)])
-def test_a_run_of_an_older_version_is_replaced_only_if_it_has_used_a_slot(slot: str, takeovers: int) -> None:
-    schedule = plan_of(
-        RunPlan(1.0, "n0", 60.0, slot=slot, is_old=True), Incident(3.0, "n0", Kind.CRASH), service(4.0, "n1")
-    )
-    assert simulate(0, schedule).takeovers == takeovers
 
 
 def test_a_short_lease_survives_voter_changes() -> None:
