@@ -72,14 +72,6 @@ class Fleet(ExitStack):
             zone: [self._network.address(number * _SUBNET_SIZE + host) for host in range(1, _SUBNET_SIZE)]
             for number, zone in enumerate(ZONES)
         }
-        self._help = {
-            command: self._commands.run([command, "--help"], {}, timeout_s=_HANG_S).stdout.split()
-            for command in ("agent", "leave")
-        }
-
-    def has_option(self, command, option):
-        """A release is operated with the options that it has."""
-        return option in self._help[command]
 
     def note(self, text):
         self._log.write(f"{time.strftime('%T')} {text}\n")

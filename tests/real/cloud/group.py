@@ -87,10 +87,8 @@ class Group:
         return instances
 
     def _options(self, zone):
-        options = ["--vote"]
-        if self.fleet.has_option("agent", "--zone"):
-            options += ["--zone", zone]
-        if self.fleet.has_option("agent", "--expect") and self.first_size > 1:
+        options = ["--vote", "--zone", zone]
+        if self.first_size > 1:
             options += ["--expect", str(self.first_size)]
         return options
 
@@ -116,7 +114,7 @@ class Group:
 
     def retire(self, *instances, timeout_s=None, may_fail=False):
         """Run the termination hook on these instances at once, beside a cron run, and terminate them."""
-        drains = self.rng.random() < 0.5 and self.fleet.has_option("leave", "--drain")
+        drains = self.rng.random() < 0.5
         line = f"leave {'--drain ' * drains}--timeout {timeout_s or self.limit_s}"
         hooks = self.fleet.submit(instances, line)
         self.cron_run(during_leave=True)

@@ -35,8 +35,7 @@ def step(weight=1):
 def first_failure(group):
     """A new group loses a node before its first election."""
     group.start_over(group.rng.randint(3, 5))
-    if group.fleet.has_option("agent", "--expect"):
-        group.wait_until_ready()
+    group.wait_until_ready()
     group.fleet.terminate(group.pick())
     group.resume_elections()
     group.launch()
@@ -190,8 +189,7 @@ def zone_loss(group):
     while sum(min(2, size_of(zone)) for zone in ZONES) < _MAX_VOTERS:
         group.launch(zone=min(ZONES, key=size_of))
     group.settle()
-    if group.fleet.has_option("agent", "--zone"):
-        group.wait_until(is_spread, "F8: the loss of one zone would end the quorum")
+    group.wait_until(is_spread, "F8: the loss of one zone would end the quorum")
     [(fullest, _)] = Counter(voter.zone for voter in group.voters()).most_common(1)
     lost = [instance for instance in group.members if instance.zone == fullest]
     group.fleet.stop(*lost)
@@ -338,7 +336,7 @@ def lock(group):
 
 def _start_hook(group, instance, *, only_drains=False):
     """Older hooks begin with `polity drain`."""
-    command = "leave --drain" if group.fleet.has_option("leave", "--drain") and not only_drains else "drain"
+    command = "drain" if only_drains else "leave --drain"
     return group.fleet.spawn(instance, f"{command} --timeout {group.limit_s}")
 
 
@@ -348,10 +346,6 @@ def patient_hook(group):
     instance = group.pick()
     group.launch()
     command = LongCommand(group, instance, group.rng.choice((*JOBS, LOCK)))
-    if not group.fleet.has_option("leave", "--drain"):
-        command.finish()
-        group.retire(instance)
-        return
     hook = _start_hook(group, instance)
     time.sleep(group.rng.uniform(1, 6))
     if not alive(hook):
@@ -384,7 +378,7 @@ def killed_hook(group):
 def cancelled_hook(group):
     """A hook is killed and the termination is called off, so the operator restarts the agent."""
     instance = group.pick()
-    hook = group.fleet.spawn(instance, "leave" + " --drain" * group.fleet.has_option("leave", "--drain"))
+    hook = group.fleet.spawn(instance, "leave --drain")
     time.sleep(group.rng.uniform(0.2, 3))
     group.fleet.kill(hook)
     instance.node.kill_voter()

@@ -34,9 +34,9 @@ def install(host):
 
 
 def install_on_debian(host):
-    """The same for the package of any release, which lacks the tests."""
+    """The same for the package, which lacks the tests."""
     path = "/usr/local/lib/fake_watchdog.py"
-    host.install(path, Path(__file__).read_text().replace("polity_cli.services.units", "polity_cli.units"))
+    host.install(path, Path(__file__).read_text())
     _replace_owner(host, f"/usr/bin/python3 {path}")
 
 

@@ -162,9 +162,9 @@ class Schedule(NamedTuple):
     end.
 
     `policy` is the failover policy of all agents, if any. Messages travel directly too if `has_direct_way`.
-    `rates` has the speeds of the first nodes' clocks. If `has_survivor`, all runs but one die at the end, with
-    the holder's node. A command must start between the two times of `due`. The judge of leases (`cover.py`)
-    looks every `probe_s` seconds.
+    `rates` has the speeds of the first nodes' clocks. If `has_survivor`, all runs but one die at the end,
+    with the holder's node. A command must start between the two times of `due`. The checker of leases
+    (`cover.py`) looks every `probe_s` seconds.
 
     The `slow_voters` are `without_lease_lists`. Until their next boot, the `unaged_ledgers` do not record how
     far their leases have run, as in the ledgers that early snapshots have left.

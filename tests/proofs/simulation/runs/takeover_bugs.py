@@ -215,7 +215,7 @@ def _(patch: Patch) -> None:
 
 
 def under_a_bound(*steps: RunPlan | Incident, slot: str = "") -> Schedule:
-    """The command on n0 runs until about 40 s. As n1 is slow, n3 learns by 15 s only a bound for all roles."""
+    """The command on n0 runs until about 40 s. As n1 is slow, n3 learns by 15 s only a common bound."""
     return plan_of(
         Incident(0.5, "n0", Kind.UNLINK, ("n3", "n4")),
         Incident(1.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
