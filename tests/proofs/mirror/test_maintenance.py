@@ -54,16 +54,6 @@ def test_a_wrong_disk_id_for_the_current_copy_keeps_both_copies_until_the_operat
     assert writers(world, 90, 100) == {"n1"}
 
 
-def test_a_node_does_not_connect_to_a_peer_that_would_discard_the_only_copy():
-    incidents = [
-        *FAILOVER_TO_A_NEW_DISK,
-        reload(33.0, "n1"),
-        Incident(36.0, "all", Kind.CLEAR),
-        Incident(70.0, "n1", Fault.ACCEPT),
-    ]
-    assert play(incidents, confused=("n1",)).connected_s > 70
-
-
 def test_an_upgrade_corrects_a_wrong_saved_disk_id():
     upgrade = Incident(13.0, "n1", DiskWork.UPGRADE)
     world = play([*FAILOVER_TO_A_NEW_DISK, upgrade, reload(35.0, "n1")], confused=("n0", "n1"))

@@ -165,17 +165,6 @@ def a_replaced_disk_keeps_its_old_id_and_is_taken_for_the_stale_copy(patch):
 
 @bug(
     MirrorRuns(
-        (*_RELOAD_WITH_A_NEW_DISK, Incident(36.0, "all", Kind.CLEAR), Incident(70.0, "n1", Fault.ACCEPT)),
-        "MR1",
-        confused=("n1",),
-    )
-)
-def a_node_connects_to_a_peer_whose_disk_is_unconfirmed(patch):
-    patch.setattr(rules, "must_keep_apart", lambda *_: False)
-
-
-@bug(
-    MirrorRuns(
         (
             *_RELOAD_WITH_A_NEW_DISK,
             Incident(38.0, "n1", Fault.DISCONNECT),

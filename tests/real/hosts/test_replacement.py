@@ -13,6 +13,7 @@ from tests.real.hosts.fake_watchdog import FED
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import (
     SLEEPS,
+    active,
     answer,
     install,
     is_mounted,
@@ -153,6 +154,17 @@ def test_a_pin_stays_until_it_is_removed(site, clients):
     assert "is pinned to db1" in answer(db1, "service remove pinned")["error"]
     assert answer(db1, "unpin pinned")["outcome"] == "unpinned"
     assert echoes(clients["pinned"])
+
+
+def test_the_latest_release_can_pin_a_current_supervisor(site):
+    """It needs the flags `can_reload`, `can_pin_disk` and `can_block_starts` in the report."""
+    db2 = site["db2"]
+    polity = f"PYTHONPATH=/run/shared/{LATEST} polity"
+    db2.do(f"{polity} pin shop && {polity} unpin shop")
+    db2.do(f"{polity} pause shop && {polity} pin shop --no-start")
+    assert (is_mounted(db2), active(site, "shop")) == (True, [])
+    db2.do(f"{polity} unpin shop && {polity} resume shop")
+    assert running(site, "shop") is db2
 
 
 def test_any_user_can_read_the_supervisor_state(site):

@@ -241,9 +241,9 @@ def _(patch: Patch) -> None:
     "T5",
     plan_of(
         # Slow voters make the change record a bound for all roles.
-        RunPlan(1.0, "n0", 3.0, role="nightly", bounds=LONG_BOUNDS),
+        RunPlan(1.0, "n0", 3.0, role="nightly", bounds=LONG_BOUNDS, heartbeats=False),
         Incident(2.0, "n1", Kind.REPLACE, ("n0", "n1", "n2")),
-        service(35.0, "n0", 3),
+        service(35.0, "n0", 3, heartbeats=False),
         service(36.0, "n1", 3, seconds=1.0),
         *reboot(37.0, "n2"),
         Incident(39.0, "n0", Kind.CRASH),

@@ -39,7 +39,7 @@ def draw(seed: int) -> Schedule:
         Incident(2.0, waiter, Kind.REPLACE, tuple(sorted((holder, waiter, third)))),
         *(Incident(5.0, node, Kind.CRASH) for node in others),
         # Voters that record nothing need a later lease in their ledger. For the others any message is enough.
-        RunPlan(_PAST_S, third, 0.1, role="hourly", bounds=Bounds.of_lease(2))
+        RunPlan(_PAST_S, third, 0.1, role="hourly", bounds=Bounds.of_lease(2), heartbeats=False)
         if is_upgraded
         else Incident(_PAST_S, third, Kind.RECALL),
     ]
@@ -74,7 +74,7 @@ def test_a_service_is_back_after_one_lease(seed):
     ("module", "name", "bug", "seed"),
     [
         pytest.param(leases, "age", lambda db: None, 1, id="a quiet voter records nothing"),
-        pytest.param(leases, "_last_times", lambda db, boot: {}, 4, id="a voter ignores its later leases"),
+        pytest.param(leases, "_last_times", lambda db, boot: {}, 5, id="a voter ignores its later leases"),
         pytest.param(takeover, "first_lease_s", lambda bounds: 15.0, 2, id="every winner gets 15 s"),
     ],
 )

@@ -190,10 +190,7 @@ def must_discard(current: Current, replica: ReplicaState, peer: PeerCopy) -> boo
 
 
 def must_keep_apart(current: Current, replica: ReplicaState, peer: PeerCopy) -> bool:
-    """Return whether the nodes must not connect, because nobody knows which of their copies is better.
-
-    Connecting without discarding is not enough, since a peer on version 0.3.0 discards its own data.
-    """
+    """Return whether the nodes must not connect, because nobody knows which of their copies is better."""
     return replica.is_usable and (current is Current.UNCONFIRMED or peer is PeerCopy.UNCONFIRMED)
 
 
