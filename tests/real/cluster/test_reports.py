@@ -7,11 +7,11 @@ import pytest
 
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.devcluster import wait_for
-from tests.real.cluster.commands import ledger_of
+from tests.real.cluster.commands import bootstrapped, ledger_of
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, line_of, told
 from tests.real.cluster.runs import end, running
 from tests.real.cluster.waiters import waiting
-from tests.support import clocks
+from tests.support import clocks, hooks
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
 from tests.support.forked_commands import run_on
 
@@ -169,8 +169,10 @@ def test_job_status_uses_the_voters_clocks_and_the_schedules_of_all_nodes(cluste
 
 
 def test_nodes_without_reports_are_shown_as_unknown_without_a_warning(cluster, tmp_path):
-    n1, n2, n3 = configured(cluster, tmp_path).nodes
+    nodes = cluster(3, voters="agent", serf_config=hooks.SERF_CONFIG)
+    n1, n2, n3 = bootstrapped(nodes, "--min-votes", "2").nodes
     n2.kill_voter()
+    hooks.add_hook(n2)
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web")
         work.stand_by(n2, "web")
