@@ -91,7 +91,7 @@ class RunRecord(NamedTuple):
     invocation: RunInvocation | None = None
     """None without a terminal."""
     must_finish: bool = False
-    """Whether the work is known to be a lock (`use.py`). Version 0.9.0 does not record this."""
+    """Whether the work is known to be a lock (`use.py`)."""
 
 
 class RunLock:

@@ -25,8 +25,8 @@ class Current(Enum):
     UNCONFIRMED = auto()
     """The mark names this node, but the attached disk has a different or unknown ID.
 
-    Either the current disk was removed, or the mark was written with the wrong ID, as version 0.3.0 did
-    after a disk replacement. Only the operator can tell which.
+    Either the current disk was removed, or the stored mark has had the wrong ID since a disk
+    replacement. Only the operator can tell which.
     """
     ACCEPTED = auto()
     """An operator has chosen this copy, and has accepted the loss of what it lacks."""
