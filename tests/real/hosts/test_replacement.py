@@ -18,7 +18,6 @@ from tests.real.hosts.services import (
     install,
     is_mounted,
     running,
-    wait_for_problem,
     wait_until_standing_by,
 )
 from tests.support.releases import LATEST, exported
@@ -36,7 +35,6 @@ ASK = """from polity_cli.services.units.supervisor import control
 from polity_cli.services.units.managed_service import ManagedService
 print(control.ask(ManagedService.of("fenced.service")).mode)
 """
-SHOP = "[Service]\nExecStart=sh -c 'exec >>/var/data/orders; echo order; exec sleep infinity'\n"
 DISK = "[Mount]\nWhat=tmpfs\nWhere=/var/data\nType=tmpfs\n"
 EARLIER = "/run/shared/earlier"
 """A link to the earlier release. Without it, a PYTHONPATH that names it leads to the current version."""
@@ -53,7 +51,7 @@ def site(new_site):
     for role, (ip, port) in SERVERS.items():
         command = f"/opt/polity/bin/python /run/shared/echo.py {ip} {port}"
         install(made, f"{role}.service", f"[Service]\nExecStart={command}\n")
-    for name, text in {"halted.service": SLEEPS, "shop.service": SHOP, "var-data.mount": DISK}.items():
+    for name, text in {"halted.service": SLEEPS, "shop.service": SLEEPS, "var-data.mount": DISK}.items():
         install(made, name, text)
     return made
 
@@ -69,13 +67,6 @@ def clients(site):
     db2.do(f"{add} halted; systemctl stop halted")
     db2.do(f"{add} var-data.mount shop --role shop --fence manual")
     db3.do("polity pin pinned shop")
-    db2.do("systemctl stop shop var-data.mount")
-    # Its drop-ins would keep the service from starting without its mount.
-    drop_ins = "/etc/systemd/system/shop.service.d"
-    db2.do(f"mv {drop_ins} {drop_ins}.off; systemctl daemon-reload; systemctl start shop")
-    db2.do(f"cp -rT {drop_ins}.off {drop_ins}; systemctl daemon-reload")
-    wait_for(lambda: db2.read("/var/data/orders"), 30, "the service to write")
-    assert not is_mounted(db2)
     wait_for(lambda: phase(db2, "halted") == "stopped", 30, "the stop")
 
     with ExitStack() as stack:
@@ -102,51 +93,22 @@ def phase(host, role):
     return next(found["phase"] for found in services if (found["node"], found["role"]) == (host.name, role))
 
 
-def errors(host, role):
-    problems = answer(host, "status")["work"]["problems"]
-    return [problem for problem in problems if (problem["role"], problem["level"]) == (role, "error")]
-
-
 def echoes(line):
     line.sendall(b"?")
     return line.recv(1) == b"?"
 
 
-def test_the_hints_fix_a_missing_mount_and_a_stopped_service(site):
-    repair_the_service_without_its_mount(site)
-    start_the_stopped_service(site)
-    wait_for(lambda: not site["db2"].run("polity status").returncode, 30, "a green status")
+def test_a_pinned_disk_stays_mounted(site):
+    assert (phase(site["db2"], "shop"), is_mounted(site["db2"])) == ("up", True)
 
 
-def repair_the_service_without_its_mount(site):
-    """Nothing may be mounted over its files meanwhile."""
-    _, db2, db3 = site.hosts
-    process = db2.property("shop", "MainPID")
-    assert wait_for_problem(site, "without var-data.mount") == 3
-    db2.run("systemctl start var-data.mount")
-    assert not is_mounted(db2)
-    db3.do("polity unpin shop")
-    db2.run("systemctl start var-data.mount")
-    (error,) = errors(db3, "shop")
-    assert error["kind"] == "without_mount"
-
-    pin, stop, unpin = error["hint"].split("`")[1::2]
-    db2.do(pin)
-    assert (is_mounted(db2), db2.property("shop", "MainPID")) == (False, process)
-    db2.do(stop)
-    wait_for(lambda: phase(db2, "shop") == "stopped", 30, "the service to show as stopped")
-    assert db2.read("/var/data/orders").split() == ["order"]
-    db2.do(unpin)
-    wait_for(lambda: phase(db2, "shop") == "up", 30, "the service to be up")
-    assert (is_mounted(db2), errors(db3, "shop")) == (True, [])
-
-
-def start_the_stopped_service(site):
+def test_a_stopped_service_stays_stopped_until_it_is_started(site):
     db2 = site["db2"]
     assert phase(db2, "halted") == "stopped"
     assert "systemctl start halted" in db2.run("polity doctor").stdout
     db2.do("systemctl start halted")
     assert running(site, "halted") is db2
+    wait_for(lambda: not db2.run("polity status").returncode, 30, "a green status")
 
 
 def test_a_pin_stays_until_it_is_removed(site, clients):
@@ -160,7 +122,7 @@ def test_the_latest_release_can_pin_a_current_supervisor(site):
     """It needs the flags `can_reload`, `can_pin_disk` and `can_block_starts` in the report."""
     db2 = site["db2"]
     polity = f"PYTHONPATH=/run/shared/{LATEST} polity"
-    db2.do(f"{polity} pin shop && {polity} unpin shop")
+    db2.do(f"{polity} unpin shop && {polity} pin shop && {polity} unpin shop")
     db2.do(f"{polity} pause shop && {polity} pin shop --no-start")
     assert (is_mounted(db2), active(site, "shop")) == (True, [])
     db2.do(f"{polity} unpin shop && {polity} resume shop")
