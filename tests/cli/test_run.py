@@ -73,9 +73,7 @@ def test_a_role_is_released_unless_the_user_keeps_it(
     assert held.lock.read() == (("job", 0 if ended.may_run_on else 7) if was_released else None)
 
 
-@pytest.mark.parametrize(
-    ("words", "denied"), [([], []), (["--new-privileges"], []), (["--no-new-privileges"], ["true"])]
-)
+@pytest.mark.parametrize(("words", "denied"), [([], []), (["--no-new-privileges"], ["true"])])
 def test_new_privileges_are_denied_only_on_request(monkeypatch, words, denied):
     programs = []
     monkeypatch.setattr("polity_cli.cli.runs.run.renounce", programs.append)

@@ -28,9 +28,9 @@ class SimPort:
     is_active = True
     is_asked = True
     answer_s = agent_delay_s = 0.0
-    has_serf = works = True
+    has_serf = works = is_direct = True
     has_agent = is_for_holder = expects_answers = may_be_unsent = avoids_serf = False
-    is_direct = was_throttled = has_queried = False
+    was_throttled = has_queried = False
 
     def __init__(self, net: SimNet, home: str, caller: Caller | None = None) -> None:
         self.name = f"port of {home}"

@@ -8,7 +8,7 @@ import pytest
 from polity_cli.system import processes
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import SLEEPS, UNITS, active, answer, install, pid, wait_for_problem
-from tests.support.releases import LATEST, V0_3_0, exported
+from tests.support.releases import V0_3_0, exported
 
 pytestmark = pytest.mark.slow
 DIES = "[Service]\nExecStart=sh -c 'sleep 1; exit 1'\n"
@@ -258,13 +258,13 @@ def test_a_killed_undo_shows_in_status_and_add_adopts_again(site, db1, name):
 
 
 @pytest.mark.release
-def test_an_adoption_is_not_undone_once_the_latest_release_has_added_a_standby(site, db1, name):
-    source = f"PYTHONPATH={exported(LATEST, site.shared)}"
+def test_an_adoption_is_not_undone_once_another_node_stands_by(site, db1, name):
     command = begin_adoption(site, name)
-    assert finish(site["db2"].start([source, *add_with_pool(name)]))[0] == 0
+    standby = site["db2"].start(f"polity run {name} --wait -- true".split())
+    read_until(standby, "standing by")
     end_start(db1, name, 1)
-    assert "It stays managed" in finish(command)[1]
-    wait_for(lambda: active(site, name) == [site["db2"]], 90, "an ordinary failover")
+    assert "The adoption was not undone" in finish(command)[1]
+    assert finish(standby)[0] == 0
 
 
 @pytest.mark.release

@@ -33,18 +33,23 @@ WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
 
-def check_out_release(source):
+def check_out_release(source, commit=LATEST):
     run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-    run("git", "-C", source, "checkout", "--quiet", LATEST)
+    run("git", "-C", source, "checkout", "--quiet", commit)
+
+
+def set_up_release(site, commit, source):
+    """Build the package of this commit in the folder `source`, and follow the README with it."""
+    check_out_release(source, commit)
+    run(source / "scripts/package", site.shared / "old")
+    for host in site.hosts:
+        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=INSTALLS_S)
+    type_in(site, steps("README.md", "Set up a cluster"))
 
 
 @pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
 def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian, tmp_path):
-    check_out_release(source := tmp_path / "old")
-    run(source / "scripts/package", debian.shared / "old")
-    for host in debian.hosts:
-        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=INSTALLS_S)
-    type_in(debian, steps("README.md", "Set up a cluster"))
+    set_up_release(debian, LATEST, tmp_path / "old")
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
     check_upgrade(debian, "/usr/bin/python3", upgrade)
 
