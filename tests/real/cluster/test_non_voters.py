@@ -13,7 +13,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.serf.types import Response
 from tests.real.cluster.commands import ask, bootstrapped
 from tests.support.clusters import wait_until_voting
-from tests.support.releases import LATEST, exported, install
+from tests.support.releases import LATEST, exported, install, replace_agent, use
 
 pytestmark = pytest.mark.slow
 VOTERS = {"n1", "n2", "n3"}
@@ -78,8 +78,10 @@ def test_a_non_voter_follows_changes_and_can_become_a_voter(cluster):
 def test_non_voters_and_voters_interoperate_with_the_latest_release(cluster, tmp_path):
     nodes, (old, new) = with_non_voters(cluster, 2)
     source = exported(LATEST, tmp_path)
-    for node in (nodes["n1"], nodes["n2"], old):
+    for node in (nodes["n1"], nodes["n2"]):
         install(node, source)
+    use(old, source)
+    replace_agent(old, source)
     for node in (new, old, nodes["n1"], new):
         run = node.polity("run", "job", "--wait", "--", "true")
         assert run.returncode == 0, run.stderr
