@@ -35,8 +35,7 @@ _RETRY_S = 30.0
 _LOCK_TIMEOUT_S = 0.3
 """How long to wait for the lock, which other processes take briefly when they read the file."""
 _REMOVE_UNUSED_AFTER_S = 5.0
-"""An empty file is removed after this time. Earlier versions may lock a file that they have opened before its
-removal, but only within `_LOCK_TIMEOUT_S`."""
+"""An empty file is removed after this time, so that a busy lock does not create its file for each run."""
 MAX_PROCESS_SOCKETS = 16
 """They only help to detect deadlocks, and a program with hundreds of locks needs its descriptors."""
 _process_sockets: set[int | None] = set()
@@ -214,9 +213,8 @@ class RunLock:
 
     def _save(self, record: RunRecord, *, is_durable: bool) -> None:
         fields: dict[str, object] = {"role": record.role, "term": record.term}
-        # Hide the term, or older versions would assume that the run belongs to the file's owner.
         if record.is_lent:
-            fields |= {"term": 0, "lent": record.term}
+            fields["lent"] = record.term
         if record.is_block:
             fields["block"] = record.free_in.hex()
         if record.is_tried:
