@@ -36,7 +36,7 @@ from polity_cli.system.clock import Deadline
 _MIN_QUEUE_S = 0.25
 """The minimum wait for the standby list. The quorum's own response time, often 1 ms, is too short."""
 _MAX_QUEUE_S = 1.0
-"""The maximum wait for the standby list, because voters of earlier versions never send it."""
+"""The maximum wait for the standby list, because a voter may be slow or down."""
 _UNKNOWN = {
     **holder_and_term(None),
     "source": "quorum",
@@ -214,7 +214,7 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     answer = _describe(role, tenure, session.last_members, quiet=quiet, cached=False)
     waiting = None
     if invocation.options.as_json or not (quiet or tenure.is_unused):
-        # Voters may be of an earlier version than the holder's run, so wait only as long as the quorum took.
+        # The voter that is asked may be slow or down, so wait only as long as the quorum took.
         timeout_s = min(max(decision.seconds, _MIN_QUEUE_S), _MAX_QUEUE_S)
         waiting = _waiting(session, role, tenure, invocation.deadline.within(timeout_s))
     answer = decision._replace(error=answer.error).answer({**answer.data, "waiting": waiting}, answer.text)
@@ -229,7 +229,7 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
 def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> list[str] | None:
     """Return the nodes that stand by, or None if that is unknown.
 
-    Voters of earlier versions never answer, so voters are asked only if a run of this version holds the role.
+    An elected role rarely has standbys, so other voters are asked only if a run holds the role.
     """
     from polity_cli.monitoring.view.queues import read_queue_view  # noqa: PLC0415 - `who -q` must start quickly
     from polity_cli.monitoring.view.standbys import waiting  # noqa: PLC0415 - as above

@@ -162,8 +162,7 @@ def why_vacant(role: str) -> str:
     """Return the hint for a vacant role.
 
     It never suggests `polity elect`, which would lock out a job or a service. Any role might belong to one:
-    older versions do not record a role's use, and neither does a `polity run` process that has not started
-    yet.
+    a `polity run` process records its role's use only once it has started.
     """
     log = f"`polity log {shell_word(role)}`"
     return f"a job or a service holds its role only while it runs; {log} shows why it is vacant"

@@ -84,10 +84,7 @@ class Tenure(NamedTuple):
 
     @property
     def is_pinned(self) -> bool:
-        """True for the work lock of a pinned service, and for a role's request for a disk pin.
-
-        Earlier versions see a tenure that never expires.
-        """
+        """True for the work lock of a pinned service, and for a role's request for a disk pin."""
         return self.holder is not None and self.claim.startswith(PINNED)
 
     @property

@@ -19,8 +19,7 @@ Announcement = m.Announce | m.Read
 HAS_AGENT = b"has agent".ljust(SERIAL_ENTRY_BYTES)
 """Marks a query whose sender has an agent, and so needs no Serf events.
 
-It is sent among the ledger serial numbers at the end of the query (`consensus/rollback.py`), where earlier
-versions ignore it.
+It is sent among the ledger serial numbers at the end of the query (`consensus/rollback.py`).
 """
 EVENTS_WANTED_S = 50.0
 """How long agents keep sending Serf events after a watcher's poll.

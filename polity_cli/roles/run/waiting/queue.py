@@ -29,7 +29,7 @@ _RENEW_IF_MISSING_S = 10.0
 The voter may have rebooted, but it may also be unable to store entries, so do not retry immediately.
 """
 UNANSWERED_QUEUE_RETRY_S = 60.0
-"""The retry delay for unanswered queue queries. Older voters do not support them, and log each one."""
+"""The retry delay for unanswered queue queries. More of them would only burden slow voters."""
 
 
 class Position(NamedTuple):
