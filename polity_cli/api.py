@@ -24,7 +24,6 @@ from polity_cli.core.config.table_warnings import table_warning
 from polity_cli.core.consensus.drain_marks import roles_in
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.quorum import SimpleMajority
 from polity_cli.core.consensus.rollback import rollback_advice
 from polity_cli.core.consensus.slot import check_slot
 from polity_cli.core.consensus.tenure import Tenure, check_role
@@ -425,7 +424,6 @@ class Polity:
             user_reason(reason),
             retry=wait,
             quorum_func=self.quorum_func,
-            default_rule=SimpleMajority,
             slot=slot,
         )
 

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from polity_cli.core.consensus.operation import Outcome
-from polity_cli.core.consensus.quorum import QuorumRule
 from polity_cli.core.consensus.slot import NO_SLOT
 from polity_cli.errors import PolityError
 
@@ -20,8 +19,6 @@ class ElectionRequest(NamedTuple):
     """Whether to keep asking until the deadline if too few voters are alive."""
     quorum_func: Callable[[int], int] | None = None
     """Maps the number of voters to the votes that are needed. It can only raise the cluster's quorum."""
-    default_rule: QuorumRule | None = None
-    """The quorum rule of a cluster that this election bootstraps. The library keeps the Go package's."""
     slot: str = NO_SLOT
     """An occasion, such as a date. The role is won only if this is later than every slot used so far."""
     leaves_slot_free: bool = False

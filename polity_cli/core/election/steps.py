@@ -95,9 +95,7 @@ def _bootstrap_if_necessary(
     except NotFounded:
         # Imported here, so that ordinary elections do not load code that is needed once per cluster.
         from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join  # noqa: PLC0415
-    bootstrap_or_join(
-        session, default_rule=request.default_rule, deadline=deadline, give_way=starting_group.give_way
-    )
+    bootstrap_or_join(session, deadline=deadline, give_way=starting_group.give_way)
 
 
 def _explain(session: Session, request: ElectionRequest, outcome: Outcome) -> ElectionResult:

@@ -5,7 +5,6 @@ from contextlib import suppress
 
 from polity_cli.core.client.former_ledgers import renamed_host_error, restore_name_advice
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.quorum import QuorumRule
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.bootstrap import bootstrap_cluster, expected_voters, future_voters, has_plan
 from polity_cli.core.operations.bootstrap import known_record
@@ -26,7 +25,6 @@ def bootstrap_or_join(
     session: Session,
     *,
     deadline: Deadline,
-    default_rule: QuorumRule | None = None,
     give_way: Callable[[], None] = lambda: None,
 ) -> tuple[VoterList, bool]:
     """Like `bootstrap_cluster`, but first look for a cluster that a non-voter knows.
@@ -46,9 +44,7 @@ def bootstrap_or_join(
         give_way()
         return known_record(session) or _join_existing(session, deadline)
 
-    return bootstrap_cluster(
-        session, default_rule=default_rule, deadline=deadline, automatic=True, existing=existing
-    )
+    return bootstrap_cluster(session, deadline=deadline, automatic=True, existing=existing)
 
 
 def bootstrap_if_planned(session: Session, *, deadline: Deadline) -> VoterList | None:

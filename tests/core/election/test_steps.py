@@ -6,7 +6,6 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.quorum import SimpleMajority
 from polity_cli.core.election import steps
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.errors import FoundingRefused
@@ -19,10 +18,10 @@ def elect(cluster, **options):
     return elect_role(cluster.session("n1"), "job", deadline=Deadline(60), **options)
 
 
-def test_the_first_election_bootstraps_with_the_callers_default_rule(simulated):
+def test_the_first_election_bootstraps_a_cluster_in_which_one_of_three_may_fail(simulated):
     cluster = simulated(0, 3)
-    elect(cluster, default_rule=SimpleMajority)
-    assert cluster.session("n2").voter_list().current.rule == SimpleMajority
+    elect(cluster)
+    assert cluster.session("n2").voter_list().current.q == 2
 
 
 @pytest.mark.parametrize(("options", "expires"), [({}, False), ({"leased": True}, True)])

@@ -129,14 +129,11 @@ def test_three_voters_are_too_few_if_four_were_asked_for(tagged, tags, options):
     ("tags", "function", "options", "quorum"),
     [
         (PLANNED, bootstrap_cluster, {"rule": SimpleMajority}, 3),
-        (PLANNED, bootstrap_or_join, {"default_rule": SimpleMajority}, 2),
-        (PERMANENT, bootstrap_or_join, {"default_rule": SimpleMajority}, 3),
+        (PLANNED, bootstrap_or_join, {}, 2),
         (PERMANENT, bootstrap_or_join, {}, 2),
     ],
 )
-def test_an_explicit_rule_overrides_the_plan_which_overrides_a_default(
-    tagged, tags, function, options, quorum
-):
+def test_only_an_explicit_rule_needs_all_of_three_voters(tagged, tags, function, options, quorum):
     record, _ = run(tagged(*[tags] * 3), function, **options)
     assert record.current.q == quorum
 

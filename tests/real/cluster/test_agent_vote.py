@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from polity_cli import Polity, SimpleMajority
+from polity_cli import NoQuorum, OutcomeUnknown, Polity, SimpleMajority
 from polity_cli.devcluster import wait_for
 from tests.real.cluster.commands import NO_QUORUM, UNFIT, ask, ok
 
@@ -94,11 +94,21 @@ def test_one_of_three_new_voters_may_fail_unless_the_rule_is_explicit(cluster, c
 
 
 @pytest.mark.slow
-def test_the_library_bootstraps_with_simple_majority(cluster):
-    node = cluster(3, voters="agent").nodes[0]
+@pytest.mark.parametrize("first", ["election", "hold"])
+def test_the_library_bootstraps_like_the_shell_and_simple_majority_still_needs_three(cluster, first):
+    node, _, third = cluster(3, voters="agent").nodes
     with Polity(rpc_addr=node.rpc_addr, state_dir=node.state_dir) as polity:
-        polity.run_election("primary").result()
-    assert ask(node, "voters").data["quorum"] == SimpleMajority(3) == 3
+        if first == "hold":
+            with polity.hold("lock"):
+                pass
+        else:
+            polity.run_election("primary").result()
+        assert ask(node, "voters").data["quorum"] == 2
+        third.kill()
+        polity.run_election("second", wait=True).result()
+        polity.quorum_func = SimpleMajority
+        with pytest.raises((NoQuorum, OutcomeUnknown)):
+            polity.run_election("third", timeout_s=2).result()
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ from polity_cli.core.client.explain import error_of, slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.quorum import SimpleMajority
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.election.steps import run_election
@@ -95,7 +94,6 @@ class Candidacy:
         request = ElectionRequest(
             spec.role,
             noted(spec, spec.reason),
-            default_rule=SimpleMajority if spec.is_block else None,
             slot=slot_name(spec.slot),
             leaves_slot_free=True,  # it is marked as used just before the command starts
             leased=not spec.keep,
