@@ -12,10 +12,18 @@ from polity_cli.core.consensus.messages import NO_POLITY, Page
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.auto_bootstrap import second_cluster_error
-from polity_cli.core.membership.bootstrap import blocked_bootstrap, bootstrap_error, too_many_voters_error
+from polity_cli.core.membership.bootstrap import (
+    blocked_bootstrap,
+    bootstrap_error,
+    expected_voters,
+    future_voters,
+    too_many_voters_error,
+)
+from polity_cli.core.membership.census import find_untagged_members, minority_error
 from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.core.operations.existing_cluster import find_existing_cluster
 from polity_cli.core.operations.reports import read_reports
+from polity_cli.core.operations.starting_agents import MIN_VOTERS
 from polity_cli.core.operations.voter_list import ask_for_voter_list, cluster_conflict, roll_call
 from polity_cli.core.transport.port import Node
 from polity_cli.core.transport.spares import spares_in
@@ -134,6 +142,11 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
     if blocked := blocked_bootstrap(session):
         failure = bootstrap_error(blocked, status, session.namespace)
         return Finding("electorate", FAIL, str(failure), failure.hint)
+    if len(future_voters(members)) >= max(expected_voters(members), MIN_VOTERS):
+        untagged = find_untagged_members(session, Deadline(_TIMEOUT_S))
+        minority = minority_error(session.members(), untagged, session.namespace)
+        if minority and session.records.stored() is None:
+            return Finding("electorate", FAIL, str(minority), minority.hint)
     advice = "to bootstrap it, run `polity found`"
     if any(member.expects for member in members):
         advice = missing_voters_hint(members)

@@ -37,7 +37,8 @@ def missing_voters_hint(members: Collection[Node]) -> str:
                 "run `polity found --expect 3` once three agents are up, and only then start the others"
             )
         if voters >= expected:
-            return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
+            first = min(node.name for node in members if node.is_live_voter)
+            return f"the agents are bootstrapping it. If that lasts, see the log of `polity agent` on {first}"
         start = f"polity agent --vote --detach --expect {shell_word(str(expected))}"
         return f"start `{start}` on more nodes. {demo_hint()}"
     if len(members) > 1:

@@ -10,6 +10,7 @@ from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.membership.census import find_untagged_members, minority_error
 from polity_cli.core.operations.bootstrap import bootstrap_with, known_record, record_of_others
 from polity_cli.core.operations.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.core.operations.unfinished_bootstrap import predict_failure
@@ -43,7 +44,6 @@ def bootstrap_cluster(
     *,
     expect: int | None = None,
     rule: QuorumRule | None = None,
-    default_rule: QuorumRule | None = None,
     deadline: Deadline,
     automatic: bool = False,
     existing: Callable[[], VoterList | None] = lambda: None,
@@ -52,8 +52,11 @@ def bootstrap_cluster(
 
     Returns the voter list, and whether this call created it. There must be at least `expect` voters; the
     default is the minimum of the rule, but at least 3. Without a `rule`, the plan of `polity init` applies,
-    or else `default_rule`, or else a plain majority. Raises FoundingRefused, which lists the nodes that do
-    not reply or that conflict, and OutcomeUnknown if the bootstrap may still complete later.
+    or else a plain majority. Raises FoundingRefused, which lists the nodes that do not reply or that
+    conflict, and OutcomeUnknown if the bootstrap may still complete later.
+
+    An `automatic` bootstrap is one that no operator has asked for. It needs most of Serf's members
+    (`census.py`).
 
     An interrupted bootstrap is finished with its own voters and rule, whatever the arguments say.
 
@@ -72,15 +75,20 @@ def bootstrap_cluster(
             break
     if (known := existing()) is not None:
         return known, False
-    # More tags may have arrived during that call.
+    untagged = find_untagged_members(session, deadline.within(deadline.left_s() / 2)) if automatic else ()
+    # Another node may have bootstrapped the cluster meanwhile, and more tags may have arrived.
+    if (known := known_record(session)) is not None:
+        return known, False
     members = _await_voters(session, expect, rule, deadline.within(_AGENT_START_S))
     candidates = future_voters(members)
     planned = expected_voters(members)
     if rule is None and planned:
         rule = rule_for(min(planned, len(candidates)))
-    rule = rule or default_rule or rule_for(len(candidates))
+    rule = rule or rule_for(len(candidates))
     if refusal := too_many_voters_error(members, session.namespace):
         raise refusal
+    if automatic and (minority := minority_error(members, untagged, session.namespace)):
+        raise minority
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
     names = [node.name for node in candidates]
     automatic = automatic and not has_plan(members) and any(node.auto for node in candidates)

@@ -6,7 +6,8 @@ from typing import ClassVar
 
 from polity_cli.core.client import large_groups, records
 from polity_cli.core.election import steps
-from polity_cli.core.membership import bootstrapper, reconcile
+from polity_cli.core.membership import bootstrap, bootstrapper, census, reconcile
+from polity_cli.core.transport.port import Node
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs import bootstraps
 from tests.proofs.planted_bugs.checks import Finding
@@ -84,3 +85,31 @@ def a_sample_is_trusted_despite_the_tags(patch):
 @bug(GroupStart("GS4", simulation.second_cluster))
 def the_voters_skip_the_newcomers_too(patch):
     patch.setattr(records, "skipped_newcomers", lambda _, *rest: large_groups.skipped_newcomers("", *rest))
+
+
+@bug(GroupStart("GS5", simulation.partitioned))
+def a_bootstrap_ignores_failed_members(patch):
+    patch.setattr(census, "_counted", lambda members: [node for node in members if node.status == "alive"])
+
+
+@bug(GroupStart("GS5", simulation.partitioned))
+def half_of_the_members_may_bootstrap(patch):
+    shipped = census._is_majority
+
+    def is_half(members, untagged):
+        return shipped([*members, Node("extra", "alive", True)], untagged)
+
+    patch.setattr(census, "_is_majority", is_half)
+
+
+@bug(GroupStart("GS5", simulation.late_tags))
+def a_bootstrap_trusts_the_tags_in_the_member_list(patch):
+    def listed(session, deadline):
+        return {node.name for node in session.members() if node.status == "alive"}
+
+    patch.setattr(bootstrap, "find_untagged_members", listed)
+
+
+@bug(GroupStart("GS6", simulation.three_agents))
+def only_tagged_members_count_for_a_bootstrap(patch):
+    patch.setattr(census, "_PINGS_S", ())

@@ -6,6 +6,8 @@ Each node sees the tags of each other node with a delay of its own. Messages are
     GS2  only a few nodes ever send messages to most of the others
     GS3  elections on all nodes have one winner, whenever they begin
     GS4  a new node joins neither of two working clusters, and the voters notice one that no tag shows
+    GS5  with `--expect 3`, neither a partition nor late tags lead to two clusters
+    GS6  three agents bootstrap among members without polity, even if some of those have failed
 """
 
 import os
@@ -14,6 +16,7 @@ import tempfile
 from collections import defaultdict
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import product
 
 import pytest
 
@@ -38,6 +41,7 @@ from tests.proofs.simulation.take_over import ProcessPort, ProcessStop
 from tests.proofs.simulator.bootstraps import accept
 from tests.proofs.simulator.cluster import unreliable
 from tests.proofs.simulator.elections import elect_role
+from tests.proofs.simulator.faults import Cut
 from tests.proofs.simulator.sessions import SessionCluster
 from tests.proofs.simulator.voter_lists import MAJORITY
 
@@ -66,7 +70,10 @@ class _GroupPort(ProcessPort):
 
 
 class _Group(SessionCluster):
-    """Serf runs on all nodes. The tags of those in `unlabelled` never show their cluster."""
+    """Serf runs on all nodes. The tags of those in `unlabelled` never show their cluster.
+
+    `unreachable` and `suspected` hold pairs of nodes. In the second, Serf has noticed that.
+    """
 
     def __init__(self, patch, folder, stack, seed):
         super().__init__(NODES, patch, folder)
@@ -75,6 +82,7 @@ class _Group(SessionCluster):
         self.down = set(NODES)
         self.expect = len(NODES) // 2 + 1
         self.unlabelled = set()
+        self.unreachable, self.suspected = set(), set()
         self.contacts = defaultdict(set)
         self.threads = defaultdict(list)
         self._stack = stack
@@ -104,14 +112,29 @@ class _Group(SessionCluster):
         for node, versions in self._tags.items():
             seen_s = self.now_s - self._delays_s[observer, node]
             member = next(tags for set_s, tags in versions if set_s <= seen_s)
-            members.append(member._replace(status=self.status[node]) if node in self.status else member)
+            status = "failed" if (observer, node) in self.suspected else self.status.get(node, "alive")
+            members.append(member._replace(status=status))
         return tuple(members)
+
+    def delay_tags(self, pairs, seconds):
+        self._delays_s.update(dict.fromkeys(pairs, seconds))
+
+    def untagged_nodes(self, source):
+        """Each Serf agent checks its own tags, and a fifth of the acknowledgements are lost."""
+        reached = [
+            node for node in NODES if (source, node) not in self.unreachable and node not in self.status
+        ]
+        return [node for node in reached if not self._tags[node][0][1].votes and self.chance.random() > 0.2]
+
+    def wait_for_serf(self, seconds):
+        current().sleep(seconds)
 
     def _send_to_agents(self, settings, serf, agent, nodes, message, deadline):
         self.contacts[serf.node].update(nodes)
-        for node in sorted(set(nodes) - self.down):
+        silent = {node for node in nodes if node in self.down or (serf.node, node) in self.unreachable}
+        for node in sorted(set(nodes) - silent):
             yield node, handler.answer(self.ledger(node), message)
-        if self.down.intersection(nodes):
+        if silent:
             current().sleep(deadline.left_s())
 
     def record_on(self, node):
@@ -280,6 +303,57 @@ def second_cluster(group, seed):
         raise Violation(f"GS4: {node} has overlooked the second cluster: {result!r}")
 
 
+def _start_two_sides(group, size):
+    """Start all agents with `--expect 3`. For a minute, no tag crosses between the two returned sides."""
+    group.expect = 3
+    nodes = group.chance.sample(NODES, len(NODES))
+    these, those = nodes[:size], nodes[size:]
+    group.sleep(60)
+    group.delay_tags(_pairs(these, those), 60)
+    group.start_agents(NODES)
+    return these, those
+
+
+def _pairs(these, those):
+    return {*product(these, those), *product(those, these)}
+
+
+def _check_one_cluster_at_most(group):
+    group.sleep(15)
+    if len({record.polity for record in map(group.record_on, NODES) if record}) > 1:
+        raise Violation("GS5: both sides have bootstrapped a cluster")
+
+
+def partitioned(group, seed):
+    """Serf has noticed the partition only in every second schedule."""
+    these, those = _start_two_sides(group, (10, 10, 3, 7)[seed % 4])
+    pairs, faults = _pairs(these, those), group.faults
+    group.faults = (Cut(these, those), *faults)
+    group.unreachable, group.suspected = pairs, pairs if seed % 2 else set()
+    _check_one_cluster_at_most(group)
+    group.faults, group.unreachable, group.suspected = faults, set(), set()
+    group.delay_tags(pairs, 1)
+    group.check_settles(NODES, coordinators=len(NODES))
+
+
+def late_tags(group, seed):
+    these, those = _start_two_sides(group, (10, 3)[seed % 2])
+    _check_one_cluster_at_most(group)
+    group.delay_tags(_pairs(these, those), 1)
+    group.check_settles(NODES, coordinators=len(NODES))
+
+
+def three_agents(group, seed):
+    group.expect = 3
+    nodes = group.chance.sample(NODES, len(NODES))
+    agents = nodes[:3]
+    group.status = dict.fromkeys(nodes[3 : 3 + (9, 0, 4, 7)[seed % 4]], "failed")
+    group.start_agents(agents)
+    group.run(group.now_s + 60, done=lambda: all(map(group.record_on, agents)))
+    if not all(map(group.record_on, agents)):
+        raise Violation("GS6: three agents have not bootstrapped a cluster")
+
+
 SCENARIOS = (
     together,
     batches,
@@ -289,6 +363,9 @@ SCENARIOS = (
     scale_out,
     failed_coordinator,
     second_cluster,
+    partitioned,
+    late_tags,
+    three_agents,
 )
 
 

@@ -11,7 +11,7 @@ Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` 
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from math import inf
 from pathlib import Path
 from types import SimpleNamespace
@@ -28,8 +28,9 @@ from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.operation import Order, Outcome
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.types import Ack
 from polity_cli.system.stop import Stop
-from tests.proofs.simulator.cluster import Cluster, ClusterPort
+from tests.proofs.simulator.cluster import ROUND_TRIP_S, Cluster, ClusterPort
 from tests.proofs.simulator.dialer import GivenLedger, SimDialer, SimSerf
 from tests.proofs.simulator.network import Seeded
 from tests.proofs.simulator.source import in_own_threads, replace_source
@@ -61,11 +62,13 @@ class Done(NamedTuple):
 class SessionCluster(Cluster):
     """All nodes have `folder` as their state directory. `done` are the operations of sessions so far.
 
-    Serf's agents raise the `serf_errors`, one for each call, until the list is empty.
+    Serf's agents raise the `serf_errors`, one for each call, until the list is empty. `pings` has the sender
+    of each ping with a tag filter.
     """
 
     def __init__(self, nodes, patch, folder):
         self.folder, self.done, self.serf_errors, self._patch = folder, [], [], patch
+        self.pings = []
         super().__init__(nodes)
         self.rng = Seeded(1, lambda: self.tick)  # rounds grow with time, as in real clusters
         patch.setattr(SerfClient, "connect", lambda addr, **_: _Agent(self, addr.partition(":")[0]))
@@ -101,6 +104,13 @@ class SessionCluster(Cluster):
 
     def sleep(self, seconds):
         self.run(self.now_s + seconds)
+
+    def untagged_nodes(self, source):
+        """The nodes that acknowledge a ping from `source` to the members without the voter tag."""
+        return [node.name for node in self.members() if not node.votes and node.name not in self.down]
+
+    def wait_for_serf(self, seconds):
+        self.sleep(seconds)
 
     def _wait(self, stop, timeout_s=inf):
         if timeout_s > 0:
@@ -167,9 +177,29 @@ class _Agent(SimSerf):
         self._call()
         return tuple(node for node in self._cluster.members() if re.fullmatch(name, node.name))
 
+    def query(self, name, *, filter_tags=None, **options):
+        if filter_tags is None:
+            return super().query(name, **options)
+        assert (name, filter_tags, options["request_ack"]) == ("_serf_ping", {"polity": "^$"}, True)
+        self._cluster.pings.append(self.node)
+        return nullcontext(_Acks(self._cluster, self._cluster.untagged_nodes(self.node)))
+
     def _call(self):
         if self._cluster.serf_errors:
             raise self._cluster.serf_errors.pop(0)
+
+
+class _Acks:
+    """The stream of a ping."""
+
+    def __init__(self, cluster, nodes):
+        self._cluster, self._nodes = cluster, list(nodes)
+
+    def next(self, timeout_s):
+        if self._nodes:
+            return Ack(self._nodes.pop())
+        self._cluster.wait_for_serf(max(timeout_s, ROUND_TRIP_S))
+        return None
 
 
 def session_method(method):
