@@ -1,5 +1,7 @@
 """Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
+from typing import TYPE_CHECKING
+
 import click
 
 from polity_cli.cli.common import terminal
@@ -8,6 +10,7 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, undecided
+from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.core.config.table_warnings import table_warning
@@ -22,7 +25,19 @@ from polity_cli.core.operations.gate import Caller
 from polity_cli.core.operations.own_voter import note_on_case
 from polity_cli.core.operations.seats import check_seats, note_on_quorum
 from polity_cli.core.operations.starting_agents import StartingAgents
-from polity_cli.errors import BadInput, Drained, FoundingRefused, NoQuorum, OutcomeUnknown, RoleTaken
+from polity_cli.errors import (
+    BadInput,
+    Drained,
+    FoundingRefused,
+    LostElection,
+    NoQuorum,
+    OutcomeUnknown,
+    PolityError,
+    RoleTaken,
+)
+
+if TYPE_CHECKING:
+    from polity_cli.core.election.take_over import TakeOver
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:
@@ -59,7 +74,7 @@ class _ElectCommand(Command):
     explain_extra_arguments=_explain_extra_arguments,
 )
 @click.argument("role")
-@click.option("-q", "--quiet", is_flag=True, help="Print nothing for a win or a loss, only errors.")
+@click.option("-q", "--quiet", is_flag=True, help="Print only errors, and a loss to a holder that is gone.")
 @click.option(
     "--take-over", is_flag=True, help="Replace a holder whose node is gone. The default --timeout is then 30."
 )
@@ -75,12 +90,12 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     of N seats, unless it already holds one.
 
     A node that is drained, or whose `only_if` command in [roles.ROLE] fails, wins no new term and exits with
-    3. A failed `only_if` is reported even with --quiet.
+    3. --quiet still reports a failed `only_if`, and a loss to a holder that is gone and does not answer.
 
     A holder keeps ROLE even if it dies. With --take-over, this node replaces a holder that Serf shows as
     failed or left, or no longer lists, if that lasts for 5 seconds and the holder's polity agent does not
-    answer, or reports that its Serf has been down for 45 seconds. This never overrides a lease, a pin, a
-    pause or a drain.
+    answer, or reports that its Serf has been down for 45 seconds. This never replaces a lock, a job or a
+    service, and never overrides a pin, a pause or a drain.
 
     The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
     command must never overlap, use `polity run` instead, which stops the command before the role moves.
@@ -94,29 +109,49 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         invocation.connect().reads_start_times = not (quiet or options.as_json)
         request = ElectionRequest(role, reason, retry=options.wait, suggests_take_over=not take_over)
         choice = SeatChoice(invocation.session, role, seats) if seats > 1 else None
+        failover = _new_take_over(invocation.session) if take_over else None
         try:
-            decision = _elect(invocation, request, choice, takes_over=take_over)
+            decision = _elect(invocation, request, choice, failover)
             answer = _answer(invocation.session, decision, choice)
         except (Drained, NotEligible) as error:
             answer = failure("elect", error)
         if not quiet:
             return invocation.report(answer)
-        # Losing to another holder is routine under cron, which sends a mail for any output. After a failed
-        # `only_if` there is no live holder, so the job may be running nowhere.
-        is_loss = isinstance(answer.error, RoleTaken) and not isinstance(answer.error, NotEligible)
-        return invocation.report(answer._replace(text="", note=""), is_error_shown=is_loss)
+        is_routine = _is_routine_loss(invocation, answer.error, choice, failover)
+        return invocation.report(answer._replace(text="", note=""), is_error_shown=is_routine)
+
+
+def _new_take_over(session: Session) -> "TakeOver":
+    from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
+
+    return TakeOver(session)
+
+
+def _is_routine_loss(
+    invocation: Invocation, error: PolityError | None, choice: SeatChoice | None, take_over: "TakeOver | None"
+) -> bool:
+    """Return whether --quiet hides this error. cron sends a mail for any output.
+
+    After a failed `only_if` or a loss to a holder that is gone, the job may be running nowhere.
+    """
+    if not isinstance(error, RoleTaken) or isinstance(error, NotEligible):
+        return False
+    if not isinstance(error, LostElection) or not error.is_gone:
+        return True
+    session = invocation.session
+    holders = {error.holder}
+    if choice is not None:
+        tenures = [seat.tenure for seat in choice.seating.held]
+        holders |= {str(tenure.holder) for tenure in tenures if gone_word(tenure, session.last_members)}
+    take_over = take_over or _new_take_over(session)
+    return all(take_over.shows_life(holder, invocation.deadline) for holder in sorted(holders))
 
 
 def _elect(
-    invocation: Invocation, request: ElectionRequest, choice: SeatChoice | None, *, takes_over: bool
+    invocation: Invocation, request: ElectionRequest, choice: SeatChoice | None, take_over: "TakeOver | None"
 ) -> RoleOutcome:
     """Run the election, and repeat it while that may help: with --wait, or while the first agents start."""
     session, deadline = invocation.session, invocation.deadline
-    take_over = None
-    if takes_over:
-        from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
-
-        take_over = TakeOver(session)
     while True:
         starting_agents = None if request.retry else StartingAgents(session)
         try:

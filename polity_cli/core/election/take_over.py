@@ -11,10 +11,10 @@ Candidates therefore take turns, and send that query only if nothing else has se
 import hashlib
 import math
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from polity_cli.core.client.explain import gone_word
+from polity_cli.core.client.explain import gone_word, recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.client.sightings import has_won_within
 from polity_cli.core.consensus.history import HOLDER_GONE
@@ -34,7 +34,7 @@ from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.transport.questions import Body
 from polity_cli.core.wire.report import REPORT, NodeReport
-from polity_cli.errors import NoQuorum, OutcomeUnknown
+from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.waits import waiting_for
@@ -95,6 +95,8 @@ class TakeOver:
         self._session = session
         self._absences = AbsenceTimer(session)
         self._started_s = boottime_s()
+        self._living: set[str] = set()
+        """The holders that have shown a sign of life, although Serf shows them as gone."""
 
     def observe_also(self, holders: Iterable[str]) -> None:
         """Observe the holders of other seats too, so that a later seat need not wait for SETTLE_S again."""
@@ -130,6 +132,19 @@ class TakeOver:
             return None
         return self._replace(request, target, deadline)
 
+    def shows_life(self, holder: str, deadline: Deadline) -> bool:
+        """Return whether a holder that Serf shows as gone still answers, or has just won an election.
+
+        Every loser may call this, so it sends no Serf query.
+        """
+        if holder not in self._living:
+            with suppress(PolityError):
+                report = _report_of(self._session, holder, deadline)
+                if report is not None and report.serf_down_s < SERF_DOWN_S:
+                    return True
+                return self._recent_win(holder, deadline) is not None
+        return holder in self._living
+
     def _await_turn(self, target: _Incumbent, deadline: Deadline) -> None:
         """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         session = self._session
@@ -160,6 +175,7 @@ class TakeOver:
         # 2. A direct connection reaches an agent whose Serf has stopped.
         report = _report_of(session, target.holder, deadline)
         if report is not None and report.serf_down_s < SERF_DOWN_S:
+            self._living.add(target.holder)
             return _still_answers(target.holder, report.serf_down_s)
 
         # 3. A node that is not eligible stops here.
@@ -170,6 +186,7 @@ class TakeOver:
         if report is None:
             self._check_unchanged(target, deadline, retry)
             if self._holder_answers(target, deadline):
+                self._living.add(target.holder)
                 return _still_answers(target.holder)
 
         # 5. Those steps may have taken seconds, so the earlier answers are out of date.
@@ -250,7 +267,7 @@ class TakeOver:
         session = self._session
         with self._asking_voters(target, deadline):
             if protection := _why_protected(session, target.name, target.tenure, deadline):
-                return f"{protection}; see `polity status`"
+                return protection
             if is_drained(session, session.node, deadline, role=target.name, retry=retry):
                 raise drained(session.node)
         return None
@@ -261,6 +278,7 @@ class TakeOver:
         seconds = SAME_RUN_S + boottime_s() - self._started_s
         if not has_won_within(self._session, holder, seconds, deadline.within(deadline.left_s() / 2)):
             return None
+        self._living.add(holder)
         return (
             f"{holder} has just won an election. If it has returned with a new address, Serf shows it as "
             "alive again within about a minute"
@@ -343,17 +361,21 @@ def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline)
     assert old.holder is not None
     role, _ = split_seat(seat)
     # A pin is a tenure of the work lock, which only managed services have.
-    if not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
-        return "its service is pinned or may still be running"
-    if old.is_leased or uses.needs_runs(session, role, deadline, trust_ledger=False):
-        return "it belongs to a lock, a job or a service, and those fail over when their lease expires"
+    if old.is_pinned or not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
+        return "its service is pinned or may still be running; see `polity status`"
+    # The tenure shows how it was won, unless a rescue has rewritten it. The role's use may be out of date.
+    if old.is_leased or (old.is_rescued and uses.needs_runs(session, role, deadline, trust_ledger=False)):
+        return (
+            "a lock, a job or a service holds it, and only another of those can replace it. If "
+            f"{old.holder} is permanently down, release the role with `{recall_command(seat, old)}`"
+        )
     if role != seat and session.tenure_of(role, deadline=deadline).is_paused:
-        return "it is paused"
+        return "it is paused; see `polity status`"
     # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.
     if is_drained(session, old.holder, deadline, role=seat):
-        return f"{old.holder} is drained for maintenance"
+        return f"{old.holder} is drained for maintenance; see `polity status`"
     if any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
-        return "a lease on it has not expired"
+        return "a lease on it has not expired; see `polity status`"
     return None
 
 

@@ -106,8 +106,8 @@ def record_service(session):
     ("protect", "cause"),
     [
         (pin, "pinned"),
-        (record_service, "a job or a service"),
-        (lambda session: session.transfer("report", "n1", anew=True, leased=True), "their lease expires"),
+        (lambda session: session.transfer("report", "n1", anew=True, mark=PINNED), "pinned"),
+        (lambda session: session.transfer("report", "n1", anew=True, leased=True), "a job or a service"),
         (lambda session: session.leases.renew("report", 1, 60, deadline=Deadline(5)), "has not expired"),
         (lambda session: session.elect(mark_of("n1")), "n1 is drained"),
         (lambda session: session.transfer("report", PAUSED, anew=True), ""),
@@ -126,6 +126,23 @@ def test_a_protected_role_stays_although_the_candidates_ledger_missed_that(
     assert verdict is Verdict.LOST
     assert cause in refusal
     assert five.session("n3").tenure_of("report") == before
+
+
+def test_an_elected_holder_and_its_successor_are_replaced_although_the_role_was_once_a_service(five):
+    five.session("n1").transfer("report", "n5")
+    record_service(five.session("n5"))
+    five.kill("n5")
+    assert take_over(five) == (Verdict.WON, "")
+    five.kill("n2")
+    outcome = elect_role(five.session("n3"), "report", deadline=Deadline(30), takes_over=True)
+    assert outcome.previous_holder == "n2"
+
+
+def test_a_service_stays_after_a_rescue_has_removed_the_mark_of_its_lease(five):
+    session = five.session("n1")
+    record_service(session)
+    held = session.tenure_of("report")
+    assert election._why_protected(session, "report", held._replace(after=held.claim), Deadline(5))
 
 
 def test_a_drained_node_does_not_take_over(five):

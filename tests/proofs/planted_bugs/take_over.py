@@ -8,6 +8,7 @@ from typing import ClassVar
 from polity_cli.core.client.leases import Leases
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import is_mark
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election import absences, eligibility
 from polity_cli.core.election import take_over as election
 from polity_cli.core.election.absences import AbsenceTimer
@@ -133,6 +134,16 @@ def an_election_fills_a_vacancy_without_only_if(patch):
 @bug(SimultaneousTakeOvers("E9", take_over.DEAD_HOLDERS))
 def an_election_takes_over_without_only_if(patch):
     patch.setattr(election, "run_only_if", lambda *_: None)
+
+
+@bug(SimultaneousTakeOvers("E16", take_over.FORMER_JOBS))
+def an_earlier_job_protects_an_elected_holder(patch):
+    patch.setattr(Tenure, "is_rescued", True)
+
+
+@bug(SimultaneousTakeOvers("E16", take_over.FORMER_JOBS))
+def an_election_takes_over_from_a_run(patch):
+    patch.setattr(Tenure, "is_leased", False)
 
 
 @bug(Turns("E10", turns.all_compete))

@@ -3,13 +3,14 @@
 n1 holds the role and dies. The other nodes run the election at nearly the same time, while messages are lost,
 repeated and delayed. In some schedules an operator pauses the role, re-elects n1, or drains a candidate.
 In others only n1's Serf stops, and its agent, of this or an older version, keeps answering. In the rest,
-some candidates are not eligible, and the role may be vacant.
+some candidates are not eligible, and the role may be vacant, or the role was once used for a job.
 
     E1  at most one candidate is told that it holds the role, and none replaces a tenure of the operator
     E2  once a drain has seen that its node holds nothing, no election succeeds on that node
     E3  without an operator, the next round of elections succeeds on exactly one node
     E4  a holder whose agent answers is replaced only if that agent reports 45 s without Serf, in one outage
     E9  a node whose `only_if` fails wins no new term
+    E16 a dead holder is replaced if it won by an election, and only then, whatever the role was used for
 """
 
 import random
@@ -23,6 +24,8 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import PAUSED
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.operations import uses
 from polity_cli.core.wire.report import REPORT
 from polity_cli.errors import NoQuorum, NotFit, OutcomeUnknown
 from polity_cli.monitoring.reports import store
@@ -37,10 +40,11 @@ from tests.proofs.simulator.ports import SimPort
 from tests.proofs.simulator.sessions import SessionCluster
 from tests.proofs.simulator.voter_lists import MAJORITY
 
-SEEDS = range(130)
+SEEDS = range(138)
 SERF_OUTAGES = SEEDS[80:100]
 VACANCIES = SEEDS[100:124]
-DEAD_HOLDERS = SEEDS[124:]
+DEAD_HOLDERS = SEEDS[124:130]
+FORMER_JOBS = SEEDS[130:]
 ROLE = "report"
 CANDIDATES = "n2", "n3", "n4", "n5"
 
@@ -191,6 +195,29 @@ def _exclude_candidates(race, patch, *, is_vacant):
         raise Violation(f"E3: the elections succeeded on {sorted(race.winners)}")
 
 
+def _reuse_role(race, *, is_elected):
+    """n1 runs a job or a service under the role. It dies during that run, or after a later election."""
+    cluster, rng = race.cluster, race.rng
+
+    def use(session):
+        won = session.transfer(ROLE, "n1", anew=True, leased=True).tenure
+        uses.record(session, ROLE, RoleUse(rng.choice([Kind.JOB, Kind.SERVICE])), won, Deadline(15))
+        if is_elected:
+            session.recall(ROLE, released=True)
+            session.elect(ROLE)
+
+    race.run_together(("n1", 0, use))
+    cluster.kill("n1")
+    for faults in (unreliable(rng.choice([0, 0.1, 0.2]), 0.1, 0.1), ()):
+        cluster.faults = faults
+        race.run_together(*race.candidates(CANDIDATES))
+    if len(race.winners) != is_elected:
+        holder = "an elected holder" if is_elected else "a run"
+        raise Violation(
+            f"E16: after the death of {holder}, the elections succeeded on {sorted(race.winners)}"
+        )
+
+
 def simulate(seed):
     """Run one schedule. Raises Violation."""
     rng = random.Random(seed)
@@ -202,6 +229,9 @@ def simulate(seed):
         race.run_together(("n1", 0, lambda session: session.elect(ROLE)))
         if seed in SERF_OUTAGES:
             _stop_only_serf(race, patch)
+            return
+        if seed in FORMER_JOBS:
+            _reuse_role(race, is_elected=seed % 2 == 0)
             return
         if seed in VACANCIES or seed in DEAD_HOLDERS:
             _exclude_candidates(race, patch, is_vacant=seed in VACANCIES)
