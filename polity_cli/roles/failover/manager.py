@@ -7,6 +7,7 @@ ledger immediately after a change, and occasionally from a quorum in case the le
 If a [roles.NAME] table has only keys that `polity run` also uses, it does not make this node a candidate for
 a job or a service, because there may be no process here to run it. The manager recognises those by the
 units on this machine, and by the role's recorded use. If it acquired such a role earlier, it releases it.
+Most locks have no record, so such a table also leaves alone any role that `polity run` or `hold` held last.
 
 The manager runs one operation at a time, and observes every role again before the next. Observations are kept
 only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
@@ -42,6 +43,7 @@ from polity_cli.roles.failover.election import (
     fail_over,
     new_deadline,
     release_if_drained,
+    was_last_held_by_run,
     was_won_by_failover,
 )
 from polity_cli.roles.failover.policy import Action, HolderState, Observation, RoleView
@@ -66,17 +68,22 @@ _USE_CHECK_EVERY_S = 5.0
 
 
 class _KnownUse(NamedTuple):
-    """Whether a role was a job or a service in this tenure, when the manager asked."""
+    """Whether a role was a job, a service or a lock in this tenure, when the manager asked."""
 
     tenure: Tenure
     needs_runs: bool
     is_installed: bool
     """Whether a local job or service has this name. If it has another role, this one may be in use."""
     asked_s: float
+    was_held_by_run: bool = False
 
     @property
     def excludes_agent(self) -> bool:
-        return self.needs_runs or self.is_installed
+        return self.needs_runs or self.is_installed or self.was_held_by_run
+
+    @property
+    def is_lock(self) -> bool:
+        return self.was_held_by_run and not self.needs_runs and not self.is_installed
 
 
 class FailoverManager:
@@ -199,11 +206,13 @@ class FailoverManager:
     def _policy(self, role: str) -> FailoverPolicy:
         """Return the role's table, as it applies to the current tenure."""
         policy, use = self._policies[role], self._uses.get(role)
-        is_excluded = use is not None and use.excludes_agent and use.tenure == self._views[role].tenure
-        return policy._replace(candidate=False) if is_excluded else policy
+        if use is None or not use.excludes_agent or use.tenure != self._views[role].tenure:
+            return policy
+        # A dead node may keep a lock on purpose, for example to halt a rolling restart.
+        return policy._replace(candidate=False, recall=policy.recall and not use.is_lock)
 
     def _refresh_role_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
-        """Find out whether the role is a job or a service. Returns False if there was no need to ask."""
+        """Find out how the role is used. Returns False if there was no need to ask."""
         tenure, known = self._views[role].tenure, self._uses.get(role)
         if not self._policies[role].may_be_for_runs:
             return False
@@ -218,18 +227,21 @@ class FailoverManager:
         return True
 
     def _read_role_use(self, session: Session, role: str, *, trust_ledger: bool) -> None:
-        """Update `_uses` from this machine's units and the role's recorded use. Raises PolityError."""
+        """Update `_uses` from the local units, the recorded use and the last holder. Raises PolityError."""
+        name, tenure = own_voter.name_of(session, role), self._views[role].tenure
         installed = list(installed_work(self._client.settings, role))
         needs_runs = any(work.role == role for work in installed) or uses.needs_runs(
-            session, own_voter.name_of(session, role), new_deadline(session), trust_ledger=trust_ledger
+            session, name, new_deadline(session), trust_ledger=trust_ledger
         )
+        was_run = not needs_runs and was_last_held_by_run(session, name, tenure, new_deadline(session))
         before = self._uses.get(role)
-        use = self._uses[role] = _KnownUse(
-            self._views[role].tenure, needs_runs, bool(installed), boottime_s()
-        )
+        use = self._uses[role] = _KnownUse(tenure, needs_runs, bool(installed), boottime_s(), was_run)
         if use.excludes_agent and not (before and before.excludes_agent):
             logger.info(
-                "%s: is a job or a service, so its [roles] table does not make this node a candidate", role
+                "%s: is %s, so its [roles] table does not make this node a candidate without "
+                "`candidate = true`",
+                role,
+                "a lock" if use.is_lock else "a job or a service",
             )
 
     def _is_left_to_runs(self, session: Session, role: str, action: Action) -> bool:
@@ -237,13 +249,19 @@ class FailoverManager:
         if not self._policies[role].may_be_for_runs:
             return False
         self._read_role_use(session, role, trust_ledger=False)
+        name, tenure = own_voter.name_of(session, role), self._views[role].tenure
         if action is Action.ELECT:
-            return self._uses[role].excludes_agent
-        tenure = self._views[role].tenure
+            if self._uses[role].excludes_agent:
+                return True
+            # An election fills whichever vacancy is current, and the ledger may have missed a run.
+            self._decided[role] = session.tenure_of(name, deadline=new_deadline(session))
+            return self._decided[role].term > tenure.term
+        if self._uses[role].is_lock:
+            return True
         if not tenure.is_of_a_run:
             return False
         # A holder keeps renewing its lease through the agents while only its Serf is down.
-        leases = session.leases.latest(own_voter.name_of(session, role), deadline=new_deadline(session))
+        leases = session.leases.latest(name, deadline=new_deadline(session))
         return any(lease.term == tenure.term and lease.left_s for lease in leases)
 
     def _release_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:

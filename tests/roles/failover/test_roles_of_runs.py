@@ -10,6 +10,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.config import installed
 from polity_cli.core.config.failover import failover_policies
 from polity_cli.core.consensus.history import ELECTED_BY_AGENT
+from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
 from polity_cli.errors import NoQuorum, Unfit
@@ -54,6 +55,67 @@ def test_a_vacant_job_or_service_is_left_to_polity_run(with_job, kind, may_be_fo
     record(cluster, kind)
     give(cluster, None)
     assert manage(cluster, may_be_for_runs=may_be_for_runs).actions == actions
+
+
+def use_role(cluster, steps):
+    """Let n3 use the role in these ways, one after the other. It is vacant afterwards."""
+    session = cluster.session("n3")
+    for step in steps.split():
+        if step == "forget":
+            session.forget("job")
+            continue
+        session.elect("job", leased=step in ("run", "interrupt"), as_node=PAUSED * (step == "pause"))
+        if step == "interrupt":
+            session.transfer("job", PAUSED, anew=True)
+        session.recall("job")
+    cluster.done.clear()
+
+
+@pytest.mark.parametrize("unseen_by", [(), ("n2",)], ids=["seen", "missed"])
+@pytest.mark.parametrize(
+    ("steps", "is_requested"),
+    [
+        ("run", False),
+        ("elect run", False),
+        ("run pause", False),
+        ("run pause pause pause", False),
+        ("interrupt", False),
+        ("run elect", True),
+        ("run elect pause", True),
+        ("run forget", True),
+        ("pause", True),
+    ],
+)
+def test_a_role_that_a_run_held_last_is_not_requested(with_job, steps, is_requested, unseen_by):
+    cluster = with_job(holder=None)
+    with cluster.without(*unseen_by):
+        use_role(cluster, steps)
+    assert manage(cluster, may_be_for_runs=True).actions == ["elect n2"] * is_requested
+
+
+def test_a_run_that_this_node_has_missed_is_noticed_just_before_the_request(with_job):
+    cluster = with_job(holder=None)
+
+    def run_unseen():
+        with cluster.without("n2"):
+            use_role(cluster, "run")
+
+    cluster.at(1.0, run_unseen)
+    assert manage(cluster, may_be_for_runs=True).actions == []
+
+
+def test_an_explicit_candidate_requests_a_lock(with_job):
+    cluster = with_job(holder=None)
+    use_role(cluster, "run")
+    assert manage(cluster).actions == ["elect n2"]
+
+
+@pytest.mark.parametrize(("leased", "actions"), [(True, []), (False, ["take from n1 1"])])
+def test_a_lock_of_a_dead_node_is_neither_taken_nor_recalled(with_job, leased, actions):
+    cluster = with_job(10.0, holder=None)
+    cluster.session("n1").elect("job", leased=leased)
+    cluster.done.clear()
+    assert manage(cluster, until_s=150, may_be_for_runs=True).actions == actions
 
 
 def test_a_job_of_a_dead_node_is_recalled_and_not_taken(with_job):
