@@ -102,12 +102,17 @@ def test_a_missing_handler_is_logged(node, name):
 @pytest.mark.parametrize("status", [3, 5])
 def test_only_the_holder_acts(node, status):
     node.install("polity", f"exit {status}")
-    assert (node.send("purge"), node.send("version"), node.log()) == ((status, "", ""), (0, "", ""), "")
+    assert (node.send("version"), node.log()) == ((0, "", ""), "")
+    node.install("sleep", "")
+    error = "on-purge: giving up, because the election or purge-cache exited with status 5\n"
+    assert node.run(f"{node.bin}/on-purge") == ((0, "", "") if status == 3 else (1, "", error))
     error = "on-members: the election failed, so this node did not update the backends\n"
     assert node.catch_up() == ((0, "", "") if status == 3 else (1, "", error))
 
 
-@pytest.mark.parametrize(("name", "script"), [("members", "set-backends"), ("deploy", "run-deploy")])
+@pytest.mark.parametrize(
+    ("name", "script"), [("members", "set-backends"), ("deploy", "run-deploy"), ("purge", "purge-cache")]
+)
 @pytest.mark.parametrize("redirection", ["", "2>/dev/null"])
 def test_serf_does_not_wait_for_a_slow_script(node, name, script, redirection):
     gate = node.home / "gate"
@@ -115,6 +120,31 @@ def test_serf_does_not_wait_for_a_slow_script(node, name, script, redirection):
     node.install(script, f"echo started >{gate}")
     assert node.run(f"{node.bin}/on-{name} {redirection}", "2.1\n", SERF_EVENT="any")[0] == 0
     assert gate.read_text() == "started\n"
+
+
+@pytest.mark.parametrize("status", [3, 5])
+@pytest.mark.parametrize("payload", ["", "/a b/*\n"])
+def test_a_purge_waits_until_a_dead_holder_is_replaced(node, status, payload):
+    node.install("sleep", f"echo $1 >>{node.home}/slept")
+    node.install("polity", f"[ $(($(paste -s -d + {node.home}/slept))) -gt 60 ] || exit {status}")
+    node.install("purge-cache", "echo start; cat; echo end")
+    assert node.send("purge", payload) == (0, "", "")
+    node.wait_for_log("end")
+    assert node.log() == f"start\n{payload}end\n"
+
+
+def test_a_purge_runs_once_and_a_daemon_that_it_starts_does_not_keep_the_lock(node):
+    node.install("sleep", "")
+    node.install("purge-cache", "readlink /proc/$$/fd/*; true")
+    status, open_files, _ = node.run(f"{node.bin}/on-purge")
+    assert (status, open_files.count("purge-cache"), "on-purge" in open_files) == (0, 1, False)
+
+
+def test_purges_do_not_overlap(node):
+    node.install("purge-cache", "echo start; sleep 0.3; echo end")
+    node.send("purge")
+    node.send("purge")
+    node.wait_for_log("start\nend\nstart\nend\n")
 
 
 def test_a_holder_whose_serf_has_not_joined_yet_removes_no_backend(node):
