@@ -19,8 +19,9 @@ from polity_cli.core.membership.bootstrap import (
     future_voters,
     too_many_voters_error,
 )
-from polity_cli.core.membership.census import find_untagged_members, minority_error
 from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
+from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.census import find_untagged_members, minority_error
 from polity_cli.core.operations.existing_cluster import find_existing_cluster
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.starting_agents import MIN_VOTERS
@@ -145,7 +146,7 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
     if len(future_voters(members)) >= max(expected_voters(members), MIN_VOTERS):
         untagged = find_untagged_members(session, Deadline(_TIMEOUT_S))
         minority = minority_error(session.members(), untagged, session.namespace)
-        if minority and session.records.stored() is None:
+        if minority and own_voter.voter_list(session) is None:
             return Finding("electorate", FAIL, str(minority), minority.hint)
     advice = "to bootstrap it, run `polity found`"
     if any(member.expects for member in members):

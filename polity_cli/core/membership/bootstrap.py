@@ -10,8 +10,8 @@ from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
-from polity_cli.core.membership.census import find_untagged_members, minority_error
 from polity_cli.core.operations.bootstrap import bootstrap_with, known_record, record_of_others
+from polity_cli.core.operations.census import find_untagged_members, minority_error
 from polity_cli.core.operations.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.core.operations.unfinished_bootstrap import predict_failure
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
@@ -56,7 +56,7 @@ def bootstrap_cluster(
     conflict, and OutcomeUnknown if the bootstrap may still complete later.
 
     An `automatic` bootstrap is one that no operator has asked for. It needs most of Serf's members
-    (`census.py`).
+    (`operations/census.py`).
 
     An interrupted bootstrap is finished with its own voters and rule, whatever the arguments say.
 

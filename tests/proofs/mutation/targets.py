@@ -13,7 +13,7 @@ _MODULES = {
     "the observation of voters": "membership/observation membership/voter_health",
     "the checks against a second cluster": """
         client/cluster_choice operations/existing_cluster client/large_groups client/stale_nodes
-        membership/auto_bootstrap membership/census
+        membership/auto_bootstrap operations/census
     """,
     "the take-over": "client/sightings transport/sightings election/take_over",
     "drains": """

@@ -6,7 +6,8 @@ from typing import ClassVar
 
 from polity_cli.core.client import large_groups, records
 from polity_cli.core.election import steps
-from polity_cli.core.membership import bootstrap, bootstrapper, census, reconcile
+from polity_cli.core.membership import bootstrap, bootstrapper, reconcile
+from polity_cli.core.operations import census
 from polity_cli.core.transport.port import Node
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs import bootstraps

@@ -7,7 +7,7 @@ from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.messages import Prepare
 from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join
 from polity_cli.core.membership.bootstrap import bootstrap_cluster
-from polity_cli.core.membership.census import find_untagged_members
+from polity_cli.core.operations.census import find_untagged_members
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.system.clock import Deadline
