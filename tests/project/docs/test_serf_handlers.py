@@ -3,6 +3,7 @@
 `tests/real/hosts/test_serf_handlers.py` runs them with the real programs.
 """
 
+import fcntl
 import json
 import os
 import pwd
@@ -145,6 +146,16 @@ def test_purges_do_not_overlap(node):
     node.send("purge")
     node.send("purge")
     node.wait_for_log("start\nend\nstart\nend\n")
+
+
+def test_a_purge_that_waits_long_for_the_lock_is_logged_and_not_lost(node):
+    node.install("flock", f'[ "$1" != --wait ] || set -- --wait 0 9; exec {shutil.which("flock")} "$@"')
+    with (node.bin / "on-purge").open() as handler:
+        fcntl.flock(handler, fcntl.LOCK_EX)
+        node.send("purge")
+        node.wait_for_log("check whether purge-cache is stuck")
+        assert "purged" not in node.log()
+    node.wait_for_log("purged")
 
 
 def test_a_holder_whose_serf_has_not_joined_yet_removes_no_backend(node):
