@@ -69,16 +69,31 @@ def was_won_by_failover(session: Session, role: str, tenure: Tenure, deadline: D
 def was_last_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether `polity run` or `hold` has the role, or had it last. Raises NoQuorum, SerfError.
 
-    A pause does not count as a holder. `polity run --keep` wins like an election, so it counts as one.
+    A pause does not count as a holder.
     """
-    if not tenure.is_vacant or tenure.is_unused:
-        return tenure.is_leased
+    if tenure.is_leased:
+        return True
+    # The holder asks repeatedly, and has no failover to decide on, so it saves the query.
+    if tenure.is_unused or tenure.is_paused or tenure.holder == session.node:
+        return False
+    if not tenure.is_vacant:
+        return _had_lease(session, role, tenure.term, deadline)
     if tenure.claim_before.startswith(LEASED) or tenure.exit_code is not None:
         return True
     # The vacancy names only the tenure before it, which may have been a pause.
     log = session.tenures(role, current=tenure, deadline=deadline)
-    claims = (entry.claim for entry in log if entry.holder not in (None, PAUSED))
-    return next(claims, b"").startswith(LEASED)
+    last = next((entry for entry in log if entry.holder not in (None, PAUSED)), None)
+    if last is None:
+        return False
+    return last.claim.startswith(LEASED) or _had_lease(session, role, last.term, deadline)
+
+
+def _had_lease(session: Session, role: str, term: int, deadline: Deadline) -> bool:
+    """Return whether the role's latest lease, expired or not, is for `term`.
+
+    With --keep or --keep-on-failure, `polity run` wins like an election, so only its lease identifies it.
+    """
+    return any(lease.term == term for lease in session.leases.latest(role, deadline=deadline))
 
 
 def release_if_drained(session: Session, role: str, won: Tenure) -> Tenure:

@@ -318,13 +318,10 @@ class FailoverManager:
         policy = self._policies[role]
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
         if view.state in absent and not was_absent and policy.recall:
-            logger.warning(
-                "%s: %s and is %s in Serf; it will lose the role in %g s unless it comes back",
-                role,
-                holder,
-                status or "not listed",
-                policy.takeover_delay,
-            )
+            outlook = f"; it will lose the role in {policy.takeover_delay:g} s unless it comes back"
+            if policy.may_be_for_runs and view.tenure.is_leased:
+                outlook = ""  # it may be a lock, which this table leaves alone
+            logger.warning("%s: %s and is %s in Serf%s", role, holder, status or "not listed", outlook)
         elif was_absent and view.state is HolderState.HELD and policy.recall:
             logger.info("%s: %s and is back; failover is cancelled", role, holder)
 

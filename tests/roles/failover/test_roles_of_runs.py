@@ -57,6 +57,11 @@ def test_a_vacant_job_or_service_is_left_to_polity_run(with_job, kind, may_be_fo
     assert manage(cluster, may_be_for_runs=may_be_for_runs).actions == actions
 
 
+def lease_briefly(session):
+    """Do what `polity run --keep` does after it has won like an election."""
+    session.leases.renew("job", session.who("job").tenure.term, 1, deadline=Deadline(5))
+
+
 def use_role(cluster, steps):
     """Let n3 use the role in these ways, one after the other. It is vacant afterwards."""
     session = cluster.session("n3")
@@ -65,6 +70,8 @@ def use_role(cluster, steps):
             session.forget("job")
             continue
         session.elect("job", leased=step in ("run", "interrupt"), as_node=PAUSED * (step == "pause"))
+        if step == "keep":
+            lease_briefly(session)
         if step == "interrupt":
             session.transfer("job", PAUSED, anew=True)
         session.recall("job")
@@ -80,6 +87,10 @@ def use_role(cluster, steps):
         ("run pause", False),
         ("run pause pause pause", False),
         ("interrupt", False),
+        ("keep", False),
+        ("keep pause", False),
+        ("keep elect", True),
+        ("keep forget", True),
         ("run elect", True),
         ("run elect pause", True),
         ("run forget", True),
@@ -110,12 +121,21 @@ def test_an_explicit_candidate_requests_a_lock(with_job):
     assert manage(cluster).actions == ["elect n2"]
 
 
-@pytest.mark.parametrize(("leased", "actions"), [(True, []), (False, ["take from n1 1"])])
-def test_a_lock_of_a_dead_node_is_neither_taken_nor_recalled(with_job, leased, actions):
+@pytest.mark.parametrize(("use", "actions"), [("run", []), ("keep", []), ("elect", ["take from n1 1"])])
+def test_a_lock_of_a_dead_node_is_neither_taken_nor_recalled(with_job, use, actions):
     cluster = with_job(10.0, holder=None)
-    cluster.session("n1").elect("job", leased=leased)
+    cluster.session("n1").elect("job", leased=use == "run")
+    if use == "keep":
+        lease_briefly(cluster.session("n1"))
     cluster.done.clear()
     assert manage(cluster, until_s=150, may_be_for_runs=True).actions == actions
+
+
+def test_the_log_announces_no_failover_of_a_lock(with_job):
+    cluster = with_job(10.0, holder=None)
+    cluster.session("n1").elect("job", leased=True)
+    log = manage(cluster, until_s=20, may_be_for_runs=True).log
+    assert log == ["job: n1 holds it (term 1) and is failed in Serf"]
 
 
 def test_a_job_of_a_dead_node_is_recalled_and_not_taken(with_job):
