@@ -20,7 +20,9 @@ from typing import NamedTuple
 
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.log_file import keep_refreshing_log, open_log, refresh_log
+from polity_cli.agent.restart import check_keeps_votes, check_not_redirected
 from polity_cli.agent.stop import STOP_WAIT_S, wait_for_exit
+from polity_cli.core.config.agent_records import recorded_state_dir
 from polity_cli.core.config.agent_units import AgentUnit, enabled_unit
 from polity_cli.core.config.paths import unwritable
 from polity_cli.core.config.settings import Settings
@@ -91,11 +93,12 @@ class DetachedLaunch(AgentLaunch):
 
 
 def ensure_agent(
-    settings: Settings, serve: Callable[[AgentLaunch], None], warn: Callable[[str], None]
+    settings: Settings, serve: Callable[[AgentLaunch], None], warn: Callable[[str], None], *, is_chosen: bool
 ) -> DetachResult | None:
     """Call `serve` in a new background process, unless the node has an agent.
 
-    That process returns too, with None. Raises the PolityError with which the agent has failed to start.
+    That process returns too, with None. `is_chosen` means that the namespace and the Serf agent are known to
+    be the intended ones. Raises the PolityError with which the agent has failed to start.
     """
     _occupy_standard_streams()
     deadline = Deadline(STOP_WAIT_S)
@@ -110,6 +113,9 @@ def ensure_agent(
         presence.close()
         return DetachResult(agent)
 
+    if not is_chosen:
+        check_not_redirected(settings)
+    check_keeps_votes(settings, recorded_state_dir(settings.namespace, settings.rpc_addr))
     log = log_path(settings)
     _create_log(log, warn)
     to_agent, to_command = socket.socketpair()

@@ -34,8 +34,8 @@ def describe(result: DetachResult, settings: Settings) -> Iterator[str]:
         yield f"  {agent.kill_hint}. Then repeat this command{as_owner}"
     else:
         yield f"an agent is already running as {agent.process}{log}"
-        how = f": correct any cron lines, run {stop}, and repeat this command{as_owner}" if agent.log else ""
-        yield f"  new options need a restart{how}"
+        how = f": use --install instead of --detach, or run {stop} and repeat this command{as_owner}"
+        yield f"  new options need a restart{how if agent.log else ''}"
 
     try:
         with connect_to_serf(settings, _SERF_LIMIT_S) as serf:

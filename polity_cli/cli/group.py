@@ -1,16 +1,13 @@
 """Defines the top-level `polity` command, its help page, and the lazy loading of subcommands."""
 
 from importlib import import_module
-from inspect import cleandoc
 
 import click
 
 from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadInput
 from polity_cli.system.manual import manual_page
-from polity_cli.system.programs import own_program
 from polity_cli.version import __version__
 
 SECTIONS = {
@@ -84,13 +81,6 @@ class LazyGroup(GuessingGroup):
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         return _load(name) if name in COMMANDS else None
 
-    def format_help_text(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Put this installation's path into the cron lines, because cron has its own PATH."""
-        program = shell_line(own_program()).replace("%", r"\%")
-        formatter.write_paragraph()
-        with formatter.indentation():
-            formatter.write_text(cleandoc(self.help or "").format(program=program))
-
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section, and before the options."""
         width = max(map(len, COMMANDS))
@@ -134,18 +124,12 @@ def _print_version(ctx: click.Context, _: click.Parameter, wanted: bool) -> None
 def cli() -> None:
     """Leader election for Serf clusters.
 
-    Start the agent next to Serf on three or more nodes. An election for a role, such as `primary`, then
-    succeeds on exactly one node. With six or more nodes, raise --expect to more than half of them.
+    Install the agent next to Serf on three or more nodes. An election for a role, such as `primary`, then
+    succeeds on exactly one node.
 
     \b
-      polity agent --vote --expect 3 --detach
+      polity agent --install
       polity elect primary
-
-    To keep the agent running, add these lines with `crontab -e`:
-
-    \b
-      @reboot {program} agent --vote --expect 3 --detach
-      * * * * * {program} agent --vote --expect 3 --detach
 
     polity also has locks, scheduled jobs and highly available services. A lock keeps a command from running
     on two nodes at once. Add a job or service on each node that may run it, and it fails over when a node

@@ -16,7 +16,7 @@ _COMMAND_HINTS = {
     ("lock",): "to run a command while holding a lock, use `polity run ROLE -- COMMAND`",
     ("release", "unlock"): "to release a role that this node holds, use `polity resign ROLE`",
     ("move", "switchover"): "to move a role to another node, use `polity transfer ROLE --to NODE`",
-    ("start", "vote"): "to make this node a voter, start `polity agent --vote --detach`",
+    ("start", "vote"): "to make this node a voter, run `polity agent --install --vote`",
     ("bootstrap",): "the first `polity elect ROLE` bootstraps the cluster, as does `polity found`",
 }
 _DASHES = tuple("\u2010\u2011\u2012\u2013\u2014\u2015\u2212")

@@ -77,5 +77,5 @@ def how_to_start(settings: Settings, *, has_vote_option: bool) -> str:
         return f"run `{unit.systemctl('start')}`"
     if os.geteuid() == 0 and not has_vote_option and systemd.find_unit("polity.service"):
         return "run `systemctl enable --now polity`"
-    option = f"{namespace_option(settings.namespace)}{' --vote' if has_vote_option else ''}"
-    return f"run `polity agent{option} --detach` as the user who owns this node's ledger"
+    option = f"{namespace_option(settings.namespace)} {'--install' if has_vote_option else '--detach'}"
+    return f"run `polity agent{option}` as the user who owns this node's ledger"

@@ -17,5 +17,5 @@ def check_agent_version(session: Session) -> Iterator[Finding]:
             WARN,
             f"`polity agent` is running version {report.version}, but this command is version {__version__}",
             "a reload is not enough. If systemd runs the agent as polity.service, run `polity upgrade`. "
-            "Otherwise stop it (if detached, with `polity agent --stop`), and start it as the same user",
+            "Otherwise run `polity agent --install` as the agent's user",
         )

@@ -206,7 +206,7 @@ def _check_tag(settings: Settings, node: str, members: Sequence[Member]) -> Find
     if node in tagged:
         return Finding("tag", OK, f"{node} has {tag}")
     advice = tag_obstacle(settings) or (
-        f"to make it a voter, start `polity agent --vote --detach{namespace_option(settings.namespace)}`. "
+        f"to make it a voter, run `polity agent --install --vote{namespace_option(settings.namespace)}`. "
         "If polity has set up this node's Serf, run `polity join ADDRESS --vote` instead"
     )
     if node in (voter_nodes(ledger_path(settings.state_dir, settings.namespace, node), node) or ()):

@@ -257,7 +257,7 @@ def _no_answer_finding(
     if not program:
         text = f"no program on {node} answers polity's queries"
         advice = (
-            f"start `polity agent --vote --detach{option}`, always as the same user, or configure Serf with "
+            f"run `polity agent --install{option}`, always as the same user, or configure Serf with "
             f"the output of `polity serf-config{option}`. If the node should no longer vote, remove its "
             "voter tag"
         )

@@ -121,7 +121,7 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
     if not config.directory:
         raise BadConfiguration(
             "Serf runs without -config-dir, so it would not read a new file",
-            hint="to use this Serf agent as it is, start `polity agent --vote --detach` instead. Otherwise "
+            hint="to use this Serf agent as it is, run `polity agent --install` instead. Otherwise "
             f"add -config-dir={paths.serf_directory} to its command, create the directory, and restart Serf",
         )
     if "rpc_addr" not in toml_keys:

@@ -48,9 +48,9 @@ def test_doctor_passes_a_healthy_node(nodes: DevCluster) -> None:
 def test_hints_include_the_namespace(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "doctor", "--namespace", "db", code=8)
     hints = {finding["check"]: finding["advice"] for finding in answer["findings"]}
-    assert "`polity agent --vote --detach --namespace db`" in hints["tag"]
+    assert "`polity agent --install --vote --namespace db`" in hints["tag"]
     without_cluster = ask(nodes["n1"], "found", "--timeout", "1", "--namespace", "db", code=8)
-    assert "`POLITY_NAMESPACE=db polity agent --vote --detach`" in without_cluster["hint"]
+    assert "`POLITY_NAMESPACE=db polity agent --install`" in without_cluster["hint"]
 
 
 def test_doctor_distinguishes_a_damaged_ledger_from_a_missing_one(nodes: DevCluster, tmp_path: Path) -> None:

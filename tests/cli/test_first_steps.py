@@ -59,7 +59,7 @@ def test_the_offered_command_works_outside_a_checkout(tmp_path):
 
 @pytest.mark.parametrize(
     ("word", "hint"),
-    [("stop", "--stop`"), ("restart", "--stop`"), ("start", "--detach`"), ("x", "--help`")],
+    [("stop", "--stop`"), ("restart", "--stop`"), ("start", "--install`"), ("x", "--help`")],
 )
 def test_a_guessed_subcommand_of_the_agent_points_to_its_option(word, hint):
     done = polity("agent", word)

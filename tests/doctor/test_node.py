@@ -77,7 +77,7 @@ def test_a_users_handler_is_not_blamed_for_a_dead_agent(settings, monkeypatch):
     monkeypatch.setattr(node, "tags_of", lambda *_: {"polity-auto": "new"})
     serf = Serf()
     serf.handlers = {"*:": "log-event"}
-    assert "start `polity agent --vote --detach`" in check(settings, serf).advice
+    assert "run `polity agent --install`" in check(settings, serf).advice
 
 
 def test_a_slow_or_queued_handler_is_not_reported_as_missing(settings):

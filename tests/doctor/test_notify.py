@@ -28,7 +28,7 @@ def test_following_the_hints_makes_the_agent_notify(cluster, tmp_path):
     assert node.polity("agent", "--reload").returncode == OK
     wait_for(lambda: finding()["level"] == "ok", TIMEOUT_S, "the reload")
     node.kill_voter()
-    assert re.match(r"run `polity agent( --vote)? --detach` as the user who", finding()["advice"])
+    assert re.match(r"run `polity agent --(install|detach)` as the user who", finding()["advice"])
 
 
 def test_an_agent_of_another_version_is_restarted_rather_than_reloaded(monkeypatch):

@@ -1,4 +1,4 @@
-"""Implements `polity agent`, which starts or stops the daemon, or checks or reloads its configuration.
+"""Implements `polity agent`, which installs, runs, reloads or stops the daemon.
 
 Cron runs `--detach` every minute, so the daemon's modules are imported only when an agent is missing.
 """
@@ -6,14 +6,17 @@ Cron runs `--detach` every minute, so the daemon's modules are imported only whe
 import os
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import click
 
 from polity_cli.agent.launch import AgentLaunch
+from polity_cli.agent.restart import record_redirect, record_state_dir
 from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.cli.common.terminal import print_error, printable, say, write_answer
 from polity_cli.core.config.agent_warnings import cron_warnings, state_dir_warning
+from polity_cli.core.config.environment import standard_state_dir
 from polity_cli.core.config.hidden_file import find_hidden_file
 from polity_cli.core.config.settings import FEWEST_VOTERS, Settings, load
 from polity_cli.core.transport.presence import ask_presence
@@ -22,10 +25,13 @@ from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
 
+_RESTART_HINT = "to restart the agent, run `polity agent --stop`, and then `polity agent --install`"
 _COMMAND_HINTS = {
     "stop": "to stop a detached agent, run `polity agent --stop`",
-    "start": "to start the agent in the background, run `polity agent --vote --detach`",
-    "restart": "to restart a detached agent, run `polity agent --stop`, and then start it again",
+    "start": "to start the agent and keep it running, run `polity agent --install`",
+    "restart": _RESTART_HINT,
+    "install": "run `polity agent --install`",
+    "uninstall": "run `polity agent --uninstall`",
     "reload": "to reload the configuration, run `polity agent --reload`",
     "status": "`polity doctor` shows whether the agent is running",
 }
@@ -43,8 +49,20 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     cls=Command,
     short_help="Run polity's daemon next to the Serf agent.",
     exits=(2, 7, 8),
-    example="polity agent --vote --expect 3 --detach",
+    example="polity agent --install",
     explain_extra_arguments=_explain_extra_arguments,
+)
+@click.option(
+    "--install",
+    is_flag=True,
+    help="Start the agent in the background, and have cron or else systemd restart it after a crash or a "
+    "reboot. A first installation implies --vote --expect 3, and a later one keeps the earlier options. "
+    "Repeat it to restart the agent after an upgrade, or with other options.",
+)
+@click.option(
+    "--uninstall",
+    is_flag=True,
+    help="Remove the agent's cron entries or unit, and stop it. The node's votes and settings are kept.",
 )
 @click.option("--vote", is_flag=True, help="Let this node vote, without changing Serf's configuration.")
 @click.option(
@@ -52,8 +70,8 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     type=int,
     metavar="N",
     help="With --vote: bootstrap a new cluster as soon as N such agents are up, and never with fewer. N must "
-    f"be at least 3, and more than half of the nodes that start together. With more than {MAX_VOTERS} nodes, "
-    "first start three, and run `polity found --expect 3`.",
+    f"be at least 3. With more than {MAX_VOTERS} nodes, first start three, and run "
+    "`polity found --expect 3`.",
 )
 @click.option(
     "--zone",
@@ -71,7 +89,7 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     "--stop",
     is_flag=True,
     help="Stop this node's detached agent, if it has one, and wait up to 20 seconds for its exit. Cron "
-    "starts it again within a minute, unless you first remove its lines from the crontab.",
+    "starts it again within a minute, unless you use --uninstall instead.",
 )
 @click.option("--check", is_flag=True, help="Only check the configuration, as --reload does first.")
 @click.option(
@@ -81,6 +99,8 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
 )
 @with_location
 def agent(
+    install: bool,
+    uninstall: bool,
     vote: bool,
     expect: int | None,
     zone: str | None,
@@ -92,18 +112,18 @@ def agent(
 ) -> int:
     """Run polity's daemon until SIGTERM or SIGINT stops it with exit code 0.
 
-    To add leader election to a running Serf cluster, start `polity agent --vote` on at least three nodes. It
-    needs neither root nor systemd. The option sets the Serf tag polity=voter, and restores it when Serf
-    restarts or reloads. Without it, the node votes only if it already has that tag or is already a voter.
+    To add leader election to a running Serf cluster, run `polity agent --install` on at least three nodes.
+    It needs no root, and saves Serf's RPC address and token for your own cron entries. It exits with status
+    8 if neither cron nor systemd can restart the agent.
+
+    --vote sets the Serf tag polity=voter, and restores it when Serf restarts or reloads. Without it, the node
+    votes only if it already has that tag or is already a voter. Up to five such nodes vote. The others are
+    spares, which replace voters that fail or leave. Without --expect, the first election bootstraps the
+    cluster, which needs every one of these nodes.
+
     Always start the agent as the same user, because it stores its votes in that user's state directory. If
-    the node already has an agent for this namespace, the command exits with status 8, or with 0 if you use
-    --detach. Neither changes that agent. To change the options of a detached agent, use --stop first. Run
-    --detach from cron, at boot and every minute, to restart an agent that has died.
-
-    Up to five such nodes vote. The others are spares, which replace voters that fail or leave.
-
-    Without --expect, the first election bootstraps the cluster, which needs every one of these nodes. Use
-    --expect if that election may come after a failure. It has no effect on an existing cluster.
+    the node already has an agent for this namespace, a second one exits with status 8, or with 0 if you use
+    --detach.
 
     The agent also adds and removes voters as the cluster changes, reports changes as configured in the
     [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is
@@ -111,11 +131,21 @@ def agent(
     the error and keeps the old configuration.
     """
     if expect is not None:
-        _check_expect(expect, vote)
+        _check_expect(expect, vote or install or uninstall)
+    if install or uninstall:
+        if (install and uninstall) or stop or check or reload or (uninstall and detach):
+            raise BadInput(
+                f"--{'install' if install else 'uninstall'} cannot be combined with another action, such as "
+                "--stop or --reload",
+                hint="see `polity agent --help`",
+            )
+        given = {"vote": "" if vote else None, "expect": expect, "zone": zone, **location._asdict()}
+        options = {key: str(value) for key, value in given.items() if value is not None}
+        return _install(options, location) if install else _uninstall(options)
     if stop and (detach or check or reload):
         raise BadInput(
             "--stop cannot be combined with --detach, --check or --reload",
-            hint="to restart the agent, run `polity agent --stop`, and then start it again",
+            hint=_RESTART_HINT,
         )
     if detach and reload:
         raise BadInput("--detach and --reload cannot be combined", hint="run `polity agent --reload`")
@@ -133,8 +163,41 @@ def agent(
         _stop(load_settings())
     else:
         _warn_of_hidden_file(location)
+        _record_xdg_state_dir(load_settings)
         serve(AgentLaunch())
     return 0
+
+
+def _install(options: dict[str, str], location: Location) -> int:
+    from polity_cli.agent.install import installer  # noqa: PLC0415 - see the top of this file
+
+    problems = installer.install(options, _show)
+    _warn_of_hidden_file(location)
+    for problem in problems:
+        if isinstance(problem, installer.NotInstalled):
+            raise problem
+        print_error(problem)
+    return 0
+
+
+def _uninstall(options: dict[str, str]) -> int:
+    from polity_cli.agent.install import installer  # noqa: PLC0415 - see the top of this file
+
+    installer.uninstall(options, _show)
+    return 0
+
+
+def _show(line: str) -> None:
+    write_answer(printable(line))
+
+
+def _record_xdg_state_dir(load_settings: Callable[[], Settings]) -> None:
+    """Let cron find the votes of an agent that was first tried in the foreground."""
+    folder = standard_state_dir(os.environ)
+    if folder != standard_state_dir({}) and (settings := load_settings()).state_dir == folder:
+        with suppress(OSError):
+            if ask_presence(settings) is None:
+                record_state_dir(settings, folder)
 
 
 def _serve(load_settings: Callable[[], Settings], vote: bool, expect: int, launch: AgentLaunch) -> None:
@@ -154,7 +217,10 @@ def _detach(
     if running is None or running.is_stopping or has_terminal:
         from polity_cli.agent import detach, detach_report  # noqa: PLC0415 - see the top of this file
 
-        result = detach.ensure_agent(settings, serve, lambda text: say(f"polity: {text}"))
+        is_chosen = has_terminal or bool(location.namespace or os.environ.get("POLITY_NAMESPACE"))
+        result = detach.ensure_agent(
+            settings, serve, lambda text: say(f"polity: {text}"), is_chosen=is_chosen
+        )
         if result is None:  # this process was the agent
             return
         running = result.agent
@@ -163,6 +229,12 @@ def _detach(
                 say(line)
         if has_terminal or result.is_new:  # cron must not send a mail every minute
             _warn_of_hidden_file(location)
+
+    if running.log and running.uid == os.geteuid():
+        with suppress(OSError):  # `cron_warnings` reports it if that matters
+            record_state_dir(settings, os.path.dirname(running.log))
+            record_redirect(settings, load_settings)
+            settings = load_settings() if os.path.dirname(running.log) != settings.state_dir else settings
 
     # If the agent has another directory than this shell, saving the shell's would lose the votes.
     if warning := state_dir_warning(settings, running.log, running.uid):

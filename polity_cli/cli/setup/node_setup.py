@@ -101,8 +101,8 @@ def this_machine(access: SerfAccess) -> LocalMachine:
     if os.geteuid() != 0:
         raise Unfit(
             "only root can set up a node",
-            hint="use sudo. If Serf already runs here, no setup is needed: start "
-            "`polity agent --vote --detach`. To try polity without a cluster, run `polity demo`",
+            hint="use sudo. If Serf already runs here, no setup is needed: run "
+            "`polity agent --install`. To try polity without a cluster, run `polity demo`",
         )
     serf_program()
     machine = inspect_machine(Paths(), access)

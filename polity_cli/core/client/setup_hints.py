@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 
+from polity_cli.core.config.settings import FEWEST_VOTERS
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.transport.port import Node
 from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
@@ -38,13 +39,13 @@ def missing_voters_hint(members: Collection[Node]) -> str:
             )
         if voters >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
-        start = f"polity agent --vote --detach --expect {shell_word(str(expected))}"
-        return f"start `{start}` on more nodes. {demo_hint()}"
+        option = "" if expected == FEWEST_VOTERS else f" --expect {shell_word(str(expected))}"
+        return f"run `polity agent --install{option}` on more nodes. {demo_hint()}"
     if len(members) > 1:
         where = "on each node that should vote"
-        return f"start `polity agent --vote --detach` {where}, and try again. {demo_hint()}"
+        return f"run `polity agent --install` {where}, and try again. {demo_hint()}"
     if not any(node.votes for node in members):
-        return f"start `polity agent --vote --detach` next to the Serf agent, and try again. {demo_hint()}"
+        return f"run `polity agent --install` next to the Serf agent, and try again. {demo_hint()}"
     return (
         "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
         "polity on this machine alone, run `polity found --expect 1`"

@@ -103,7 +103,7 @@ def explain_stopped_agent(session: Session, error: PolityError) -> None:
         if session.node in session.agent_nodes():
             advice = (
                 "this node's polity agent is down: start its service, or run "
-                "`polity agent --vote --detach` as its usual user and with its usual options"
+                "`polity agent --install` as its usual user"
             )
             _add_cause(error, advice, keeps_hint=True)
 

@@ -38,7 +38,9 @@ def target_of_command(words: Sequence[str], environ: Mapping[str, str], folder: 
         return None
 
     config_home = os.path.join(environ.get("HOME", "/"), ".config")
-    path = config_path(_option(arguments, "--config"), {"XDG_CONFIG_HOME": config_home, **environ})
+    environ = {"XDG_CONFIG_HOME": config_home, **environ}
+    own = os.path.join(environ["XDG_CONFIG_HOME"], "polity", "polity.toml")
+    path = config_path(_option(arguments, "--config"), environ, user_file=own)
     path = os.path.join(folder, path)
     from_file = {}
     if os.path.isfile(path):

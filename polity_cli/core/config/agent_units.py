@@ -53,12 +53,17 @@ def enabled_unit(settings: Settings) -> AgentUnit | None:
     target = target_at(settings.namespace, settings.rpc_addr)
     if name := enabled_in([f"{prefix}/systemd/system" for prefix in _PREFIXES], target, "/root"):
         return AgentUnit(name)
-    if not os.path.isfile(f"{_LINGERING_USERS}/{account_name(os.geteuid())}"):
+    if not is_lingering():
         return None
     home = expand_home("~")
-    prefixes = os.environ.get("XDG_CONFIG_HOME") or f"{home}/.config", *_PREFIXES
+    prefixes = os.environ.get("XDG_CONFIG_HOME") or f"{home}/.config", f"{home}/.config", *_PREFIXES
     name = enabled_in([f"{prefix}/systemd/user" for prefix in prefixes], target, home, _USER_BOOT_TARGETS)
     return AgentUnit(name, is_user_unit=True) if name else None
+
+
+def is_lingering() -> bool:
+    """Return whether systemd runs this user's units without a login."""
+    return os.path.isfile(f"{_LINGERING_USERS}/{account_name(os.geteuid())}")
 
 
 def enabled_in(

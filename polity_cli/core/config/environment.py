@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Mapping
 
+from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
 from polity_cli.errors import BadInput
 
@@ -28,8 +29,9 @@ def load_for_voter(environ: Mapping[str, str] = os.environ) -> tuple[str, str]:
         from polity_cli.core.config.file import read_config  # noqa: PLC0415
 
         from_file = read_config(config_path(None, environ)).values
-        state_dir = state_dir or from_file.get("state_dir") or default_state_dir(environ)
         namespace = namespace or from_file.get("namespace") or DEFAULT_NAMESPACE
+        rpc_addr = variable(environ, "SERF_RPC_ADDR") or from_file.get("rpc_addr")
+        state_dir = state_dir or from_file.get("state_dir") or default_state_dir(environ, namespace, rpc_addr)
     return expanded(state_dir), check_namespace(namespace)
 
 
@@ -61,7 +63,23 @@ def unquoted(text: str) -> str:
     return text[1:-1] if is_quoted else text
 
 
-def default_state_dir(environ: Mapping[str, str]) -> str:
+def default_state_dir(environ: Mapping[str, str], namespace: str | None, rpc_addr: str | None) -> str:
+    """Return the state directory for a command that selects none. The other arguments may be unset too.
+
+    A shell and cron must find the same ledger, even if only one of them has XDG_STATE_HOME. So the directory
+    of the latest agent comes first, and a directory with a ledger outranks one without.
+    """
+    namespace = namespace or DEFAULT_NAMESPACE
+    recorded = recorded_state_dir(namespace, rpc_addr or "")
+    standard = standard_state_dir(environ), standard_state_dir({})
+    folders = [recorded, *standard] if recorded else [*standard, *all_recorded_state_dirs(namespace)]
+    if len(set(folders)) == 1:  # the usual case must not wait for a disk that hangs
+        return folders[0]
+    return next((folder for folder in folders if has_ledger(folder, namespace)), folders[0])
+
+
+def standard_state_dir(environ: Mapping[str, str]) -> str:
+    """Return the state directory of a user who has never run an agent."""
     if os.geteuid() == 0:
         return "/var/lib/polity"
     home = environ.get("XDG_STATE_HOME") or expand_home("~/.local/state")
@@ -69,20 +87,29 @@ def default_state_dir(environ: Mapping[str, str]) -> str:
         # A user without a home directory can still query the cluster. But a relative path would create a new
         # ledger, and thus another voter, in every directory in which the user runs a command.
         home = _NO_HOME
-    return os.path.join(home, "polity")
+    return os.path.normpath(os.path.join(home, "polity"))
 
 
-def config_path(option: str | None, environ: Mapping[str, str]) -> str:
-    """Return the path of the configuration file, or "" if there is no file. `option` is `--config`."""
+def config_path(option: str | None, environ: Mapping[str, str], user_file: str = "") -> str:
+    """Return the path of the configuration file, or "" if there is no file.
+
+    `option` is `--config`. `user_file` replaces this user's own file, for the command of another user.
+    """
     if named := option or variable(environ, "POLITY_CONFIG"):
         return expanded(named)
-    for path in (SYSTEM_CONFIG, user_config_path(environ)):
+    for path in (SYSTEM_CONFIG, user_file or user_config_path(environ)):
         if os.path.exists(path):
             return expanded(path)
     return ""
 
 
 def user_config_path(environ: Mapping[str, str]) -> str:
-    """Return the path of the user's own configuration file, which applies only if SYSTEM_CONFIG is absent."""
-    home = environ.get("XDG_CONFIG_HOME") or expand_home("~/.config")
-    return os.path.join(home, "polity", "polity.toml")
+    """Return the path of the user's own configuration file, which applies only if SYSTEM_CONFIG is absent.
+
+    Unless XDG_CONFIG_HOME has such a file, the shell reads the same one as cron, which lacks that variable.
+    """
+    standard = expand_home("~/.config/polity/polity.toml")
+    if not environ.get("XDG_CONFIG_HOME"):
+        return standard
+    path = os.path.join(environ["XDG_CONFIG_HOME"], "polity", "polity.toml")
+    return standard if os.path.exists(standard) and not os.path.exists(path) else path

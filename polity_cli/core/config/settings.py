@@ -130,7 +130,9 @@ def load(
         rpc_auth=_read_token(rpc_auth_file, token_file, environ),
         rpc_auth_file=token_file,
         rpc_user=values["rpc_user"],
-        state_dir=expanded(values["state_dir"] or default_state_dir(environ)),
+        state_dir=expanded(
+            values["state_dir"] or default_state_dir(environ, values["namespace"], values["rpc_addr"])
+        ),
         namespace=check_namespace(values["namespace"] or DEFAULT_NAMESPACE),
         config=path or None,
         reconcile=_reconcile_settings(tables.get("voters", {}), path, environ),

@@ -222,7 +222,7 @@ def bootstrap_error(outcome: BootstrapOutcome, status: Mapping[str, str], namesp
     return FoundingRefused(
         f"no answer from {with_status(outcome.missing)}; all {len(outcome.mine)} nodes with the voter tag "
         "must be reachable to bootstrap the cluster",
-        hint="start `polity agent --vote --detach` there, or run `polity doctor` there to see what is "
+        hint="run `polity agent --install` there, or run `polity doctor` there to see what is "
         f"missing. If a node should not vote, remove its tag {namespace}=voter. If it is permanently down, "
         "remove it from Serf with `serf force-leave -prune NODE`",
     )

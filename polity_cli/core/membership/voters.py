@@ -267,7 +267,7 @@ def change_to_add(session: Session, nodes: Iterable[str], voter_status: VoterLis
         if name not in present:
             raise Unfit(
                 f"{name} ({members[name].status}) does not answer as a voter",
-                hint="start `polity agent --vote --detach` there, or configure polity-hook in Serf (see "
+                hint="run `polity agent --install --vote` there, or configure polity-hook in Serf (see "
                 f"`polity serf-config`) with the tag {session.namespace}=voter; `polity doctor` on that node "
                 "shows what is missing",
             )

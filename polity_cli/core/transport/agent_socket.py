@@ -24,7 +24,7 @@ class RunningAgent(NamedTuple):
     """What is known about an agent. The kernel supplies `pid` and `uid`, and the agent's reply the rest.
 
     `pid` is None in another container. Only a detached agent has a `log`, which is in its state directory.
-    Only the lock reports `state_dir` and `lacks_openssl`.
+    Only the lock reports `state_dir` and `lacks_openssl`, and only the presence socket `installation`.
     """
 
     pid: int | None = None
@@ -34,6 +34,7 @@ class RunningAgent(NamedTuple):
     log: str | None = None
     state_dir: str | None = None
     lacks_openssl: bool = False
+    installation: str | None = None
 
     @property
     def process(self) -> str:
@@ -98,6 +99,7 @@ def ask_owner(name: str, decode: Callable[[bytes], object]) -> RunningAgent | No
                 log=_path(reply.get("log")),
                 state_dir=_path(reply.get("state_dir")),
                 lacks_openssl=reply.get("lacks_openssl") is True,
+                installation=_path(reply.get("installation")),
             )
     return agent
 

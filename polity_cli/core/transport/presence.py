@@ -12,7 +12,9 @@ import json
 import os
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 
+from polity_cli import version
 from polity_cli.core.config.agent_target import target_at
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import Settings
@@ -36,9 +38,15 @@ def bind_presence(settings: Settings) -> socket.socket | None:
 
 def serve_presence(listener: socket.socket, log: str | None, is_stopping: Callable[[], bool]) -> None:
     """Answer `ask_presence` until this process exits."""
-    serve_replies(
-        "presence", listener, lambda: json.dumps({"log": log, "is_stopping": is_stopping()}).encode()
-    )
+    facts = {"log": log, "installation": installation_id()}
+    serve_replies("presence", listener, lambda: json.dumps({**facts, "is_stopping": is_stopping()}).encode())
+
+
+def installation_id() -> str:
+    """Return a text that changes with every upgrade, even to another build of the same version."""
+    with suppress(OSError):  # an upgrade is replacing the file
+        return f"{version.__version__} {os.stat(version.__file__).st_mtime_ns}"
+    return ""
 
 
 def ask_presence(settings: Settings) -> RunningAgent | None:

@@ -247,7 +247,7 @@ class NodeRetirement:
             reason = f"the quorum rule ({voters.rule}) would let none of the remaining voters fail"
         return Obstacle(
             f"{self.node} needs a spare to take over its vote, because {reason}",
-            f"start `polity agent --vote --detach` on another node, and run this command again. {state}",
+            f"run `polity agent --install` on another node, and run this command again. {state}",
         )
 
 

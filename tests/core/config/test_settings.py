@@ -74,8 +74,9 @@ def test_a_configuration_that_is_masked_by_a_link_to_dev_null_is_empty(tmp_path:
 
 @pytest.mark.parametrize(("uid", "expected"), [(0, "/var/lib/polity"), (1000, "/state/of/user/polity")])
 def test_the_state_directory_of_a_user_is_in_the_home_directory(
-    monkeypatch: pytest.MonkeyPatch, uid: int, expected: str
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, uid: int, expected: str
 ) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setattr(os, "geteuid", lambda: uid)
     chosen = settings.load(config=os.devnull, environ={"XDG_STATE_HOME": "/state/of/user"})
     assert chosen.state_dir == expected

@@ -16,7 +16,7 @@ from polity_cli.system.stop import Stop
 
 @pytest.mark.parametrize(
     ("voters", "nodes", "command"),
-    [(0, 3, "`polity found`"), (0, 2, "`polity agent --vote --detach`"), (3, 4, None)],
+    [(0, 3, "`polity found`"), (0, 2, "`polity agent --install`"), (3, 4, None)],
 )
 def test_an_agent_logs_the_next_step_once_after_a_minute(simulated, caplog, voters, nodes, command):
     caplog.set_level(logging.WARNING)

@@ -24,7 +24,7 @@ Unless `--config` or `POLITY_CONFIG` selects a file, polity reads only the first
 | File | Create it if |
 | --- | --- |
 | `/etc/polity/polity.toml` | root runs `polity agent`. The Debian package creates it for you |
-| `~/.config/polity/polity.toml`, or the same below `$XDG_CONFIG_HOME` | you run the agent, as with pipx |
+| `~/.config/polity/polity.toml`, unless `$XDG_CONFIG_HOME` has one | you run the agent, as with pipx |
 
 **Creating `/etc/polity/polity.toml` hides every user's own file.** If that has Serf's RPC address or token,
 the user's elections fail. The error and that user's `polity doctor` then report the ignored file.
@@ -235,7 +235,9 @@ TABLES = {
     ),
 }
 _DEFAULTS_IN_WORDS = {
-    ("", "state_dir"): "`/var/lib/polity` for root, otherwise `$XDG_STATE_HOME/polity`",
+    ("", "state_dir"): "that of your [installed agent](cluster.md#installing-the-agent); at first "
+    "that of your [installed agent](cluster.md#installing-the-agent); at first "
+    "`/var/lib/polity` for root, otherwise `$XDG_STATE_HOME/polity`",
     ("", "rpc_user"): "most local users are trusted",
     ("", "watchdog_device"): "the first usable device",
     ("http", "listen"): "required",

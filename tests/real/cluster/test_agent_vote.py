@@ -30,16 +30,15 @@ def test_the_errors_lead_a_single_machine_to_its_first_election(cluster):
     (node,) = cluster(1, voters="none").nodes
     without_agent = ask(node, "elect", "primary")
     assert without_agent.code == NO_QUORUM
-    *in_foreground, detach = suggested_command(without_agent)
-    assert detach == "--detach"
-    with node.popen(*in_foreground):
+    assert suggested_command(without_agent) == ["agent", "--install"]
+    with node.popen("agent", "--vote", "--expect", "3"):  # what that installs; only hosts may have a crontab
         wait_for_tag(node)
         alone = ask(node, "elect", "primary")
         assert alone.code == UNFIT
         ok(ask(node, *suggested_command(alone)))
         assert node.polity("elect", "primary").stdout == "n1 holds primary (term 1)\n"
         wait_for(lambda: "polity-direct" in tags_of(node), 30, "the agent to publish its port")
-    assert suggested_command(ask(node, "who", "primary", "--timeout", "1")) == ["agent", "--vote", "--detach"]
+    assert suggested_command(ask(node, "who", "primary", "--timeout", "1")) == ["agent", "--install"]
 
 
 @pytest.mark.slow

@@ -35,7 +35,8 @@ POLITY = sys.executable, "-m", "polity_cli"
 
 
 @pytest.fixture
-def node(cluster):
+def node(cluster, tmp_path_factory, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path_factory.mktemp("home")))  # for the agent's records
     (node,) = cluster(1, voters="none", rpc_auth="secret").nodes
     yield node
     kill_agents(node)
@@ -188,7 +189,7 @@ def test_a_terminal_shows_the_start_and_how_to_correct_an_option(node):
     report = on_terminal(node, "agent", "--detach")
     (pid,) = agents(node)
     assert re.match(rf"started .* process {pid} .* {re.escape(str(log_of(node)))}\nSerf answers", report)
-    assert f'`state_dir = "{node.state_dir}"`' in report
+    assert "cron does not inherit SERF_RPC_ADDR" in report
     assert "secret" not in report
     report = on_terminal(node, *DETACH)
     assert f"already running as process {pid}" in report

@@ -1,4 +1,4 @@
-"""The README's `polity agent --detach` lines, for an ordinary user, with real cron, ssh and systemd."""
+"""Hand-written entries for `polity agent --detach`, for an ordinary user, with real cron, ssh and systemd."""
 
 import os
 import re
@@ -8,7 +8,7 @@ import time
 import pytest
 
 from tests.real.hosts.hosts import wait_for
-from tests.real.hosts.machine import ROOT, SAMPLES
+from tests.real.hosts.machine import SAMPLES
 from tests.real.hosts.tutorial import steps
 from tests.real.hosts.users_serf import HOME, add_user, as_ops
 from tests.support import releases
@@ -16,9 +16,12 @@ from tests.support.needs import demand
 from tests.support.pages import blocks
 
 pytestmark = pytest.mark.slow
-README = (ROOT / "README.md").read_text()
-DETACH = re.search(r"\$ (polity agent .*?) +#", README)[1]
-CRONTAB = re.search(r"```crontab\n(.*?)```", README, re.DOTALL)[1]
+DETACH = "polity agent --vote --expect 3 --detach"
+CRONTAB = f"""\
+@reboot ~/.local/bin/{DETACH}
+* * * * * ~/.local/bin/{DETACH}
+* * * * * ~/.local/bin/polity elect report --quiet --take-over && ~/bin/send-report
+"""
 
 
 def install(host):
@@ -157,14 +160,12 @@ def test_removing_polity_from_one_node_and_then_from_all_leaves_no_tags(site_of)
     assert db1.do(as_ops("polity elect primary --wait --timeout 50")) == "db1 holds primary (term 1)\n"
 
 
-def test_cron_starts_the_agent_at_boot_in_the_directory_that_the_warning_has_saved(site_of):
+@pytest.mark.parametrize("variable", ["XDG_STATE_HOME=~/elsewhere", "POLITY_STATE_DIR=~/elsewhere/polity"])
+def test_cron_starts_the_agent_at_boot_in_the_directory_that_only_the_shell_has_selected(site_of, variable):
     site = site_of(1)
     (host,) = site.hosts
     install(host)
-    command = f"XDG_STATE_HOME={HOME}/elsewhere {DETACH}"
-    line, path = re.search(r"add the line `(.*)` at the top of (\S+)", on_terminal(host, command)).groups()
-    host.do(as_ops(f"mkdir -p $(dirname {path}); echo {shlex.quote(line)} >{path}"))
-    assert "state_dir" not in on_terminal(host, command)
+    assert "cron does not inherit" not in on_terminal(host, f"{variable} {DETACH}")
     install_crontab(host, re.sub(r"(?m)^\*.*\n", "", CRONTAB))
     site.pull_plug(host)
     site.plug_in(host)

@@ -21,15 +21,27 @@ _RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
 
 def install(host):
     """Give ops the guide's files, and stand-ins for the reader's own scripts."""
-    configure, _, runbook = blocks("guides/elections", "sh")
+    runbook = blocks("guides/elections", "sh")[-1]
     add_user(host)
     host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/"))
     host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
     host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
-    files = {"runbook": runbook, "promote": _RECORD_CALL, "send-report": _RECORD_CALL}
+    files = {
+        "runbook": runbook,
+        "promote": _RECORD_CALL,
+        "send-report": _RECORD_CALL,
+        "poll-queue": _RECORD_CALL,
+    }
     for name, text in files.items():
         host.install(f"{HOME}/bin/{name}", text, mode=0o755)
-    host.do(as_ops(f"{SERF_ENV}\n{configure}"))
+    host.do("systemctl enable --now cron")
+
+
+def set_up(site):
+    """Only this shell has Serf's address and token."""
+    for name, command, shown in steps(GUIDE, "Setting up"):
+        output = site[name].do(as_ops(f"{SERF_ENV} {command}"))
+        assert shown[1] in output.splitlines()
 
 
 def calls(site, script):
@@ -53,16 +65,14 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     for host in site.hosts:
         install(host)
         start_serf(host)
-    for name, command, _ in steps(GUIDE, "Setting up"):
-        site[name].do(as_ops(command))
+    set_up(site)
     follow(site, "From a shell")
 
     # db1 gets the role, so that its death makes cron take over.
-    db1.do(as_ops("polity elect report"))
-    crontab = "".join(blocks("guides/elections", "crontab")[:2])
-    on_all(site, as_ops(f"printf %s {shlex.quote(crontab)} | crontab -"))
+    db1.do(as_ops("polity elect poller"))
+    crontab = "".join(blocks("guides/elections", "crontab")[:2]).replace("0 3 * * *", "* * * * *")
+    on_all(site, as_ops(f"(crontab -l; printf %s {shlex.quote(crontab)}) | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
-    on_all(site, "systemctl enable --now cron")
 
     assert [host.do(as_ops("bin/runbook")) for host in (db1, db2)] == [
         "",
@@ -80,21 +90,28 @@ def test_the_examples_in_the_elections_guide_work(site_of):
         wait_for(
             lambda: (
                 5 < time.time() % 60 < 45
-                and all(host.run("pgrep -f 'elec[t] report'").returncode for host in site.hosts if host.is_on)
+                and all(
+                    host.run("pgrep -f 'elec[t] poller|nightl[y]-report'").returncode
+                    for host in site.hosts
+                    if host.is_on
+                )
             ),
             90,
             "the cron jobs to exit",
         )
 
-    wait_for(lambda: calls(site, "send-report"), 150, "the first report")
+    wait_for(lambda: calls(site, "poll-queue"), 150, "the first poll")
     wait_until_cron_is_idle()
-    before = calls(site, "send-report")
+    before = calls(site, "poll-queue")
+    reports = calls(site, "send-report")
+    assert 1 <= len(reports) <= len(before) + 1  # the entries were added at about the same time
     assert {name for (name,) in before} == {"db1"}
     site.pull_plug(db1)
-    wait_for(lambda: calls(site, "send-report") != before, 150, "a report from another node")
+    wait_for(lambda: calls(site, "poll-queue") != before, 150, "a poll from another node")
     wait_until_cron_is_idle()
-    after = calls(site, "send-report")[len(before) :]
-    assert [name for (name,) in after] == db2.do(as_ops("polity who -q report")).split()
+    after = calls(site, "poll-queue")[len(before) :]
+    assert calls(site, "send-report")[len(reports) :] in ([["db2"]], [["db3"]])
+    assert [name for (name,) in after] == db2.do(as_ops("polity who -q poller")).split()
     subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
     assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
     follow(site, "When a holder dies")
@@ -103,7 +120,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     start_serf(db1, start_join=["10.0.0.2:8946"])
     log = f"{HOME}/.local/state/polity/polity@db1.log"
     wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
-    assert db1.run(as_ops("polity elect report --take-over --wait")).returncode == 3
+    assert db1.run(as_ops("polity elect poller --take-over --wait")).returncode == 3
 
     table = blocks("guides/elections", "toml")[0]
     db2.do(as_ops(f"printf %s {shlex.quote(table)} >>~/.config/polity/polity.toml; polity agent --reload"))
@@ -111,7 +128,8 @@ def test_the_examples_in_the_elections_guide_work(site_of):
 
 
 def test_the_readme_has_the_crontab_of_the_guide():
-    assert "".join(blocks("guides/elections", "crontab")[:2]) in (ROOT / "README.md").read_text()
+    readme = re.findall(r"```crontab\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    assert readme == blocks("guides/elections", "crontab")[:2]
 
 
 @pytest.mark.slow
@@ -124,8 +142,7 @@ def test_the_timer_skips_a_loser_and_fails_without_a_quorum(site_of):
         start_serf(host)
         for unit in blocks("guides/elections", "ini"):
             host.install(unit.splitlines()[0].removeprefix("# "), unit)
-    for name, command, _ in steps(GUIDE, "Setting up"):
-        site[name].do(as_ops(command))
+    set_up(site)
     db1.do(as_ops("polity elect report"))
 
     for host in (db2, db1):

@@ -1,0 +1,1 @@
+"""Implements `polity agent --install` and `--uninstall`. Start with `installer.py`."""

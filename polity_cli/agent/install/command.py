@@ -1,0 +1,106 @@
+"""Parses and builds the command line of an installed agent, which is where its options are kept."""
+
+import os
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_path, variable
+from polity_cli.core.config.file import read_config
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, load
+
+Options = dict[str, str]
+"""The agent's options by their names in `load`, and also "vote" (whose value is empty) and "expect"."""
+VARIABLES = {
+    "rpc_addr": "SERF_RPC_ADDR",
+    "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
+    "rpc_user": "POLITY_RPC_USER",
+    "state_dir": "POLITY_STATE_DIR",
+    "namespace": "POLITY_NAMESPACE",
+    "zone": "POLITY_ZONE",
+}
+"""The settings that select and describe the node, and their variables."""
+PATHS = "config", "state_dir", "rpc_auth_file"
+_SETTINGS = "zone", "namespace", "rpc_addr", *PATHS
+_WITH_VALUE = "expect", *_SETTINGS
+
+
+class AgentCommand(NamedTuple):
+    """A `polity agent` command, and those of its variables that affect polity."""
+
+    options: Options
+    environ: Mapping[str, str]
+
+    @property
+    def namespace(self) -> str:
+        return self.explicit("namespace") or DEFAULT_NAMESPACE
+
+    @property
+    def rpc_addr(self) -> str:
+        return self.explicit("rpc_addr") or DEFAULT_RPC_ADDR
+
+    @property
+    def config(self) -> str:
+        return config_path(self.options.get("config"), self.environ)
+
+    def explicit(self, key: str) -> str:
+        """Return a setting, or "" if it has its default. Unlike `settings`, this needs no RPC token."""
+        if value := self.options.get(key) or variable(self.environ, VARIABLES[key]):
+            return value
+        return read_config(self.config).values.get(key, "") if os.path.exists(self.config) else ""
+
+    def settings(self) -> Settings:
+        """Return the settings that this command uses. Raises BadConfiguration and BadInput."""
+        return load(**{key: self.options.get(key) for key in _SETTINGS}, environ=self.environ)
+
+
+def affects_polity(name: str) -> bool:
+    """Return whether an environment variable can change polity's settings."""
+    return name.startswith(("POLITY_", "SERF_RPC_")) or name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME")
+
+
+def polity_variables(environ: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in environ.items() if value and affects_polity(name)}
+
+
+def parse_options(arguments: Sequence[str], folder: str) -> Options:
+    """Parse the words after `polity agent`, of a command that runs in `folder`. Raises ValueError."""
+    options: Options = {}
+    words = iter(arguments)
+    for word in words:
+        name, equals, value = word.partition("=")
+        key = name.removeprefix("--").replace("-", "_")
+        if word == "--vote":
+            options["vote"] = ""
+        elif name.startswith("--") and key in _WITH_VALUE:
+            options[key] = value if equals else next(words, "")
+        elif word != "--detach":
+            raise ValueError(word)
+    if not options.get("expect", "0").isdecimal():
+        raise ValueError(options["expect"])
+    return with_absolute_paths(options, folder)
+
+
+def with_absolute_paths(options: Options, folder: str) -> Options:
+    paths = {key: os.path.expanduser(options[key]) for key in PATHS if options.get(key)}
+    return options | {key: os.path.normpath(os.path.join(folder, path)) for key, path in paths.items()}
+
+
+def arguments_of(options: Options) -> list[str]:
+    """Return the words that `parse_options` turns into these options."""
+    words = ["--vote"] if "vote" in options else []
+    for key in _WITH_VALUE:
+        if options.get(key):
+            words += [f"--{key.replace('_', '-')}", options[key]]
+    return words
+
+
+def command_of_process(pid: int) -> AgentCommand | None:
+    """Return the command of a running agent, or None if it cannot be read."""
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as cmdline, open(f"/proc/{pid}/environ", "rb") as environ:
+            words = os.fsdecode(cmdline.read()).split("\0")[:-1]
+            assignments = [text.partition("=") for text in os.fsdecode(environ.read()).split("\0")]
+        options = parse_options(words[words.index("agent") + 1 :], os.readlink(f"/proc/{pid}/cwd"))
+    except (OSError, ValueError):
+        return None
+    return AgentCommand(options, polity_variables({name: value for name, _, value in assignments}))

@@ -1,0 +1,318 @@
+"""Installs the agent so that it survives crashes and reboots, and removes it again.
+
+An installation saves the settings, then writes the cron entries or the unit, and then starts the agent. Each
+step can be repeated, so a second call completes an interrupted one.
+"""
+
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from ipaddress import ip_address
+
+from polity_cli.agent.install import unit
+from polity_cli.agent.install.command import (
+    AgentCommand,
+    Options,
+    affects_polity,
+    arguments_of,
+    command_of_process,
+    polity_variables,
+    with_absolute_paths,
+)
+from polity_cli.agent.install.crontab import CronUnavailable, is_cron_running, write_crontab
+from polity_cli.agent.install.existing import Installation, find_installation, other_setup
+from polity_cli.agent.install.plan import InstallPlan, plan_installation, wanted_command
+from polity_cli.agent.install.saved_settings import apply_change, cannot_save
+from polity_cli.agent.restart import record_state_dir
+from polity_cli.agent.stop import identify_agent, stop_agent
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.local import node_name
+from polity_cli.core.config.agent_records import recorded_state_dir
+from polity_cli.core.config.agent_target import target_at
+from polity_cli.core.config.agent_units import AgentUnit
+from polity_cli.core.config.paths import expand_home
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.shell import shell_line
+from polity_cli.core.transport.agent_socket import RunningAgent
+from polity_cli.core.transport.presence import installation_id
+from polity_cli.core.transport.served_serf import own_member
+from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
+from polity_cli.serf.process import bound_host
+from polity_cli.system import locks
+from polity_cli.system.programs import own_program, which
+from polity_cli.system.waits import waiting_for
+
+Report = Callable[[str], object]
+"""Shows a line to the user."""
+_LOCK_WAIT_S = 120.0
+"""Another call may have to wait for an agent to stop, and for the next one to start."""
+
+
+def install(options: Options, report: Report) -> list[PolityError]:
+    """Install and start the agent with these options, and return the warnings. Raises PolityError."""
+    request = _request(options)
+    with _one_at_a_time():
+        installed = find_installation(request)
+        wanted = wanted_command(request, installed)
+        if setup := other_setup(wanted.namespace, wanted.rpc_addr):
+            report(f"nothing was changed: {setup}")
+            return []
+        old = _installed_settings(installed, wanted.settings())
+        running = identify_agent(old)
+        _check_replaceable(running, installed)
+        plan = plan_installation(request, wanted, installed, running)
+        serf_status, warnings = _ask_serf(plan.settings, old if running else None)
+        words = [*own_program(), "agent", *arguments_of(plan.options), "--detach"]
+        new_crontab = installed.crontab.with_agent(installed.entries, words)
+
+        is_changed = _save(plan, report)
+        agent_unit, problem = _keep_running(plan, installed, new_crontab, report)
+        if running and not is_changed and _is_up_to_date(running, plan, installed, agent_unit):
+            report(f"the agent is already running as {running.process}, with this version and these options")
+        else:
+            if running and running.log:
+                stop_agent(old)
+            if agent_unit:
+                unit.restart_unit(agent_unit)
+            else:
+                _start_detached(words, installed)
+            _report_start(plan.settings, agent_unit, "restarted" if running else "started", report)
+    report(serf_status)
+    if which("openssl") is None:
+        warnings.append(Unfit("the agents need `openssl` to reach each other", hint="install that package"))
+    return [*warnings, problem] if problem else warnings
+
+
+def uninstall(options: Options, report: Report) -> None:
+    """Remove the cron entries or the unit, and stop the agent. Raises PolityError."""
+    request = _request(options)
+    with _one_at_a_time():
+        installed = find_installation(request)
+        wanted = wanted_command(request, installed)
+        if not installed.commands and (setup := other_setup(wanted.namespace, wanted.rpc_addr)):
+            report(f"nothing was changed: {setup}")
+            return
+        if installed.cron_error and not isinstance(installed.cron_error, CronUnavailable):
+            raise Unfit(
+                f"nothing was changed, because {installed.cron_error}",
+                hint="repeat this command when `crontab -l` works",
+            )
+        settings = _installed_settings(installed, wanted.settings())
+        if installed.entries:
+            write_crontab(installed.crontab.text, installed.crontab.without(installed.entries))
+            report("removed the agent's entries from your crontab")
+        agent_unit = unit.unit_for(installed.namespace)
+        if unit.is_installed(agent_unit):
+            unit.remove_unit(agent_unit)
+            report(f"stopped and removed the systemd unit {agent_unit.name}")
+        is_left_to_unit = installed.commands and other_setup(wanted.namespace, wanted.rpc_addr)
+        running = identify_agent(settings)
+        if running and (running.log or not is_left_to_unit):
+            stop_agent(settings)
+            report(f"stopped the agent, {running.process}")
+        elif not installed.commands:
+            report(f"found no agent for Serf at {settings.rpc_addr}")
+            return
+    report(f"kept this node's votes in {settings.state_dir}")
+    if installed.commands:
+        again = shell_line(["polity", "agent", "--install", *arguments_of(installed.command.options)])
+        report(f"to install the agent again, run `{again}`")
+
+
+class NotInstalled(Unfit):
+    """The agent is running, but nothing will start it after a crash or a reboot."""
+
+
+def _request(options: Options) -> AgentCommand:
+    return AgentCommand(with_absolute_paths(options, os.getcwd()), polity_variables(os.environ))
+
+
+@contextmanager
+def _one_at_a_time() -> Iterator[None]:
+    """Lock the home directory, which leaves no file behind. Some network file systems cannot do that."""
+    lock = None
+    with suppress(OSError), waiting_for("another `polity agent --install`"):
+        lock = locks.acquire(expand_home("~"), _LOCK_WAIT_S, flags=os.O_RDONLY)
+    try:
+        yield
+    finally:
+        if lock is not None:
+            os.close(lock)
+
+
+def _installed_settings(installed: Installation, wanted: Settings) -> Settings:
+    """Return settings with which to find the running agent, whose Serf address may be about to change."""
+    if installed.commands and not identify_agent(wanted):
+        return wanted._replace(rpc_addr=installed.command.rpc_addr)
+    return wanted
+
+
+def _check_replaceable(running: RunningAgent | None, installed: Installation) -> None:
+    if running is None:
+        return
+    problem = f"nothing was changed, because the agent, {running.process},"
+    if running.uid not in (None, os.geteuid()):
+        raise Unfit(f"{problem} belongs to another user", hint="run this command as that user")
+    if not running.has_replied:
+        raise Unfit(f"{problem} does not respond", hint=running.kill_hint)
+    if running.log is None and not unit.is_installed(unit.unit_for(installed.namespace)):
+        raise Unfit(
+            f"{problem} runs in the foreground or under another process manager",
+            hint="stop it there, and repeat this command",
+        )
+
+
+def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, list[PolityError]]:
+    """Return a line about Serf, and any warning. Raises SerfError if the settings are evidently wrong."""
+    try:
+        with connect_to_serf(settings) as serf:
+            me = own_member(serf, node_name(serf))
+            is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
+    except SerfUntrusted:
+        raise
+    except (SerfUnreachable, SerfTimeout) as error:
+        if old and target_at("", old.rpc_addr) != target_at("", settings.rpc_addr):
+            with suppress(SerfUnreachable, SerfTimeout), connect_to_serf(old):
+                raise Unfit(
+                    f"nothing was changed, because Serf answers at {old.rpc_addr}, but not at "
+                    f"{settings.rpc_addr}",
+                    hint="check --rpc-addr and SERF_RPC_ADDR",
+                ) from None
+        hint = "the agent keeps trying. If the address is wrong, repeat this command with --rpc-addr"
+        return f"Serf does not answer: {error}; {hint}", []
+
+    warnings: list[PolityError] = []
+    hosts = filter(None, (me.addr, bound_host(settings.rpc_addr, me.port)))
+    if not is_encrypted and not all(ip_address(host).is_loopback for host in hosts):
+        warnings.append(
+            Unfit(
+                f"Serf has no encryption key, so anyone who can reach its port {me.port} can join the "
+                "cluster and move roles",
+                hint="create a key with `serf keygen`, set it as encrypt_key in Serf's configuration on "
+                "every node, and restart all Serf agents together",
+            )
+        )
+    return f"Serf answers at {settings.rpc_addr} as {me.name}", warnings
+
+
+def _save(plan: InstallPlan, report: Report) -> bool:
+    """Save the settings, and return whether a running agent has to read them."""
+    settings, change = plan.settings, plan.change
+    is_recorded = recorded_state_dir(settings.namespace, settings.rpc_addr) == settings.state_dir
+    try:
+        record_state_dir(settings, settings.state_dir)
+    except OSError as error:
+        raise cannot_save(error) from None
+    apply_change(change)
+    if change.token_file:
+        report(f"saved Serf's RPC token in {change.token_file}")
+    if change.values:
+        report(f"saved {', '.join(change.values)} in {change.path}")
+    if options := shell_line(arguments_of(plan.unsaved)):
+        report(f"your other agents also read {change.path}, so your own cron entries need {options}")
+    if not is_recorded:
+        report(f"this node keeps its votes in {settings.state_dir}")
+    return bool(change.token_file or change.values)
+
+
+def _keep_running(
+    plan: InstallPlan, installed: Installation, new_crontab: str, report: Report
+) -> tuple[AgentUnit | None, NotInstalled | None]:
+    """Install the cron entries, or else the unit. Returns the unit, or the problem if neither works."""
+    agent_unit = unit.unit_for(installed.namespace)
+    has_unit = unit.is_installed(agent_unit)
+    cron_error = installed.cron_error
+    if not has_unit and cron_error is None:
+        cron_error = Unfit("cron is not running")
+        if is_cron_running():
+            cron_error = _install_entries(installed, new_crontab, report)
+        if cron_error is None:
+            return None, None
+    try:
+        unit.prepare_systemd(agent_unit)
+    except Unfit as error:
+        if has_unit:
+            raise
+        if installed.cron_error is None and not is_cron_running():  # the entries work once cron starts
+            cron_error = _install_entries(installed, new_crontab, report) or cron_error
+        hint = (
+            f"{error.hint}, or set up cron"
+            if error.hint
+            else "install and start cron, and let this user use it"
+        )
+        again = shell_line(["polity", "agent", "--install", *arguments_of(plan.options)])
+        problem = f"nothing will restart the agent after a crash or a reboot: {cron_error}, and {error}"
+        return None, NotInstalled(problem, hint=f"{hint}. Then run `{again}`")
+
+    if unit.install_unit(agent_unit, own_program(), arguments_of(plan.options)):
+        reason = f", because {cron_error}" if cron_error and not has_unit else ""
+        report(f"installed the systemd unit {agent_unit.name}{reason}")
+    if installed.entries:
+        with suppress(Unfit):  # the entries start no agent while the unit is enabled
+            write_crontab(installed.crontab.text, installed.crontab.without(installed.entries))
+            report("removed the agent's entries from your crontab")
+    return agent_unit, None
+
+
+def _install_entries(installed: Installation, new_crontab: str, report: Report) -> Unfit | None:
+    """Write the crontab if it differs, and return the error if that fails."""
+    if new_crontab != installed.crontab.text:
+        try:
+            write_crontab(installed.crontab.text, new_crontab)
+        except Unfit as error:
+            return error
+        report(
+            "updated the agent's entries in your crontab"
+            if installed.entries
+            else "added two entries to your crontab, which restart the agent after a crash or a reboot"
+        )
+    return None
+
+
+def _is_up_to_date(
+    running: RunningAgent, plan: InstallPlan, installed: Installation, agent_unit: AgentUnit | None
+) -> bool:
+    """Return whether the running agent is the one that cron or the unit would start now."""
+    if (
+        running.installation != installation_id()
+        or running.is_stopping
+        or bool(running.log) == bool(agent_unit)
+    ):
+        return False
+    started = command_of_process(running.pid) if running.pid else None
+    if started is None or started.options != plan.options:
+        return False
+    # A variable from the user's shell would outrank the saved settings at every reload.
+    allowed = [installed.command.environ, polity_variables(installed.cron_variables)]
+    return bool(agent_unit) or started.environ in allowed
+
+
+@waiting_for("the agent to start")
+def _start_detached(words: list[str], installed: Installation) -> None:
+    """Run the command as cron will, so that a missing setting shows now and not after a power cut."""
+    environ = {name: value for name, value in os.environ.items() if not affects_polity(name)}
+    done = subprocess.run(
+        words,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="replace",
+        cwd=expand_home("~"),
+        env=environ | polity_variables(installed.cron_variables),
+        start_new_session=True,  # Ctrl-C must not leave the node without an agent
+    )
+    if done.returncode:
+        error = PolityError(
+            f"the agent is installed, but did not start: {' '.join(done.stderr.split())}",
+            hint="correct that and repeat this command, or run `polity agent --uninstall`",
+        )
+        error.exit_code = done.returncode if done.returncode > 0 else Unfit.exit_code
+        raise error
+
+
+def _report_start(settings: Settings, agent_unit: AgentUnit | None, verb: str, report: Report) -> None:
+    agent = identify_agent(settings)
+    if agent is None:
+        raise Unfit("the agent is installed, but has exited", hint="run `polity doctor`")
+    log = f"`{agent_unit.journalctl()}` shows its log" if agent_unit else f"it logs to {agent.log}"
+    report(f"{verb} the agent as {agent.process}; {log}")

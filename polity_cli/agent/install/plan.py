@@ -1,0 +1,155 @@
+"""Decides what `--install` will change, and refuses before anything has changed."""
+
+import os
+import pwd
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.agent.install.command import (
+    VARIABLES,
+    AgentCommand,
+    Options,
+    command_of_process,
+    polity_variables,
+)
+from polity_cli.agent.install.existing import Installation
+from polity_cli.agent.install.saved_settings import SettingsChange, lacking, plan_change, token_file_for
+from polity_cli.agent.restart import check_keeps_votes
+from polity_cli.core.config.agent_records import has_ledger, recorded_state_dir, rpc_port
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE
+from polity_cli.core.config.paths import expand_home, unwritable
+from polity_cli.core.config.settings import FEWEST_VOTERS, Settings
+from polity_cli.core.consensus.shell import shell_line
+from polity_cli.core.transport.agent_socket import RunningAgent
+from polity_cli.errors import BadConfiguration
+
+_FIRST_OPTIONS = {"vote": "", "expect": str(FEWEST_VOTERS)}
+
+
+class InstallPlan(NamedTuple):
+    """The agent's settings, the options that give it those without any variable, and what to save first."""
+
+    settings: Settings
+    options: Options
+    change: SettingsChange
+    unsaved: Options
+    """What the user's own cron entries need as options, because other agents share the file."""
+
+
+def wanted_command(request: AgentCommand, installed: Installation) -> AgentCommand:
+    """Return the request, completed by what is installed and by what cron's commands use."""
+    old = installed.command
+    options = old.options | {"namespace": installed.namespace} | request.options
+    environ = {**polity_variables(installed.cron_variables), **old.environ, **request.environ}
+    for key in ("rpc_addr", "rpc_auth_file", "state_dir"):
+        # A hand-written --state-dir outranks the shell, but a new address or token replaces the old one.
+        name = "SERF_RPC_AUTH" if key == "rpc_auth_file" else VARIABLES[key]
+        if key != "state_dir" and key not in request.options and name in request.environ:
+            options.pop(key, None)
+        # The shell may read another file than the one in which an earlier installation has saved these.
+        if not AgentCommand(options, environ).explicit(key) and (saved := _in_cron(installed).explicit(key)):
+            environ[VARIABLES[key]] = saved
+    return AgentCommand(options, environ)
+
+
+def plan_installation(
+    request: AgentCommand, wanted: AgentCommand, installed: Installation, running: RunningAgent | None
+) -> InstallPlan:
+    """Return the plan. Raises BadConfiguration and BadInput."""
+    _check_home(installed)
+    if not installed.commands:
+        started = command_of_process(running.pid) if running and running.pid else None
+        wanted = wanted._replace(
+            options=_FIRST_OPTIONS | (started.options if started else {}) | wanted.options
+        )
+    settings = _with_state_dir(wanted, running)
+
+    in_cron = _in_cron(installed)
+    token_file, is_token_new = token_file_for(settings, in_cron) if settings.rpc_auth else ("", False)
+    values = lacking(in_cron, settings, token_file)
+    if settings.rpc_user and settings.rpc_user != in_cron.explicit("rpc_user"):
+        values["rpc_user"] = settings.rpc_user
+    is_shells_namespace = "namespace" not in request.options and request.explicit("namespace")
+    if is_shells_namespace and settings.namespace != in_cron.namespace and not _has_votes(in_cron):
+        values["namespace"] = settings.namespace
+    # The user's other agents read the same file, and can share only the settings of the same Serf agent.
+    is_same_serf = all(rpc_port(other.rpc_addr) == rpc_port(settings.rpc_addr) for other in installed.others)
+    unsaved = {}
+    if installed.others:
+        keys = [key for key in values if not (is_same_serf and key.startswith("rpc_"))]
+        unsaved = {key: values.pop(key) for key in keys}
+    change = plan_change(in_cron, values)
+    if is_token_new:
+        change = change._replace(token_file=token_file, token=settings.rpc_auth or "")
+    return InstallPlan(settings, _options(wanted, settings, in_cron, change, token_file), change, unsaved)
+
+
+def _options(
+    wanted: AgentCommand, settings: Settings, in_cron: AgentCommand, change: SettingsChange, token_file: str
+) -> Options:
+    """Return the options for what the agent will not find in its configuration file."""
+    options = {key: wanted.options[key] for key in _FIRST_OPTIONS if key in wanted.options}
+    if "expect" in options:
+        options["vote"] = ""
+    # A unit does not get the crontab's variables, so the options rely on none.
+    config = os.path.abspath(settings.config) if settings.config else ""
+    if config and ("config" in wanted.options or config != AgentCommand({}, {}).config):
+        options["config"] = config
+    plain = AgentCommand(dict(options), {})
+    reads_change = (plain.config or change.path) == change.path and (plain.config or not in_cron.environ)
+    missing = lacking(plain, settings, token_file)
+    options |= {key: value for key, value in missing.items() if not (reads_change and key in change.values)}
+    if settings.namespace != DEFAULT_NAMESPACE or plain.namespace != DEFAULT_NAMESPACE:
+        options["namespace"] = settings.namespace
+    zone = wanted.options.get("zone", settings.zone)
+    if zone and (zone != plain.explicit("zone") or "zone" in wanted.options):
+        options["zone"] = zone
+    return options
+
+
+def _with_state_dir(wanted: AgentCommand, running: RunningAgent | None) -> Settings:
+    """Return the settings, with the directory that has the node's votes."""
+    settings = wanted.settings()
+    in_use = running and (os.path.dirname(running.log) if running.log else running.state_dir)
+    if in_use and not wanted.explicit("state_dir"):
+        settings = settings._replace(state_dir=in_use)
+    settings = settings._replace(state_dir=os.path.abspath(settings.state_dir))
+    is_moving = in_use and os.path.realpath(in_use) != os.path.realpath(settings.state_dir)
+    if in_use and is_moving and has_ledger(in_use, settings.namespace):
+        raise BadConfiguration(
+            f"nothing was changed, because the agent has its votes in {in_use}, not in {settings.state_dir}",
+            hint=f"run `polity agent --install {shell_line(['--state-dir', in_use])}`. To change the "
+            "directory instead, run `polity agent --uninstall`, move the files, and repeat this command",
+        )
+    check_keeps_votes(settings, recorded_state_dir(settings.namespace, settings.rpc_addr))
+
+    parent = settings.state_dir
+    while not os.path.lexists(parent):
+        parent = os.path.dirname(parent)
+    if not os.access(f"{parent}/", os.W_OK):
+        raise unwritable(settings.state_dir, PermissionError(0, f"{parent} is not a writable directory"))
+    return settings
+
+
+def _in_cron(installed: Installation) -> AgentCommand:
+    """Return what the user's own cron entries run with."""
+    return AgentCommand({}, polity_variables(installed.cron_variables))
+
+
+def _has_votes(command: AgentCommand) -> bool:
+    with suppress(BadConfiguration):
+        return has_ledger(command.settings().state_dir, command.namespace)
+    return False
+
+
+def _check_home(installed: Installation) -> None:
+    """Raise BadConfiguration if cron or systemd would look for the settings in another home directory."""
+    try:
+        home = installed.cron_variables.get("HOME") or pwd.getpwuid(os.geteuid()).pw_dir
+    except KeyError:  # such a user has neither cron nor units
+        return
+    if os.path.realpath(home) != os.path.realpath(expand_home("~")):
+        raise BadConfiguration(
+            f"nothing was changed, because HOME is {expand_home('~')} here, but {home} for cron and systemd",
+            hint=f"repeat this command with HOME={shell_line([home])}",
+        )

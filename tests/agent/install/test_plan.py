@@ -1,0 +1,132 @@
+"""After an installation, the agent and the user's own cron entries have the settings of the shell."""
+
+import pytest
+
+from polity_cli.agent.install import existing
+from polity_cli.agent.install.command import AgentCommand, arguments_of
+from polity_cli.agent.install.crontab import Crontab
+from polity_cli.agent.install.plan import plan_installation, wanted_command
+from polity_cli.agent.install.saved_settings import apply_change
+from polity_cli.agent.restart import record_state_dir
+from polity_cli.core.config.settings import load
+from polity_cli.core.transport.agent_socket import RunningAgent
+from polity_cli.errors import BadConfiguration, BadInput
+from tests.support.homes import add_ledger
+from tests.support.homes import home as home
+
+SERF = {"SERF_RPC_ADDR": "127.0.0.1:7400", "SERF_RPC_AUTH": "secret"}
+
+
+class Node:
+    """Plans and saves installations, with a crontab in memory and without an agent."""
+
+    def __init__(self, home):
+        self.crontab = ""
+        self.config = home / ".config/polity/polity.toml"
+        self.config.parent.mkdir(parents=True)
+
+    def install(self, environ=None, running=None, **options):
+        request = AgentCommand(options, environ or {})
+        installed = existing.find_installation(request)
+        plan = plan_installation(request, wanted_command(request, installed), installed, running)
+        record_state_dir(plan.settings, plan.settings.state_dir)
+        apply_change(plan.change)
+        words = ["polity", "agent", *arguments_of(plan.options), "--detach"]
+        self.crontab = installed.crontab.with_agent(installed.entries, words)
+        return " ".join(arguments_of(plan.options))
+
+    def agents(self):
+        return [essentials(entry.command.settings()) for entry in Crontab(self.crontab).entries[::2]]
+
+
+def essentials(settings):
+    return settings.rpc_addr, settings.rpc_auth, settings.state_dir, settings.namespace
+
+
+@pytest.fixture
+def node(home, monkeypatch):
+    made = Node(home)
+    monkeypatch.setattr(existing, "read_crontab", lambda: made.crontab)
+    return made
+
+
+@pytest.mark.parametrize(
+    "old", [None, 'rpc_addr = "127.0.0.1:1"\nstate_dir = "old"\n[roles.a]\npriority = 1\n']
+)
+@pytest.mark.parametrize(
+    "shell",
+    [
+        SERF,
+        SERF | {"XDG_STATE_HOME": "HOME/state", "XDG_CONFIG_HOME": "HOME/empty"},
+        SERF | {"POLITY_STATE_DIR": "HOME/state", "POLITY_NAMESPACE": "db"},
+        {"XDG_CONFIG_HOME": "HOME/xdg"},
+        SERF | {"POLITY_CONFIG": "HOME/xdg/polity/polity.toml"},
+    ],
+)
+def test_cron_gets_the_settings_of_the_shell_and_a_repetition_changes_nothing(node, home, shell, old):
+    (folder := home / "xdg/polity").mkdir(parents=True)
+    (folder / "token").write_text("other")
+    (folder / "polity.toml").write_text('rpc_addr = "[::1]:9"\nrpc_auth_file = "token"\nstate_dir = "votes"')
+    if old:
+        node.config.write_text(old)
+    shell = {name: value.replace("HOME", str(home)) for name, value in shell.items()}
+    wanted = essentials(load(environ=shell))
+    node.install(shell)
+    assert node.agents() == [essentials(load(environ={}))] == [wanted]
+    assert bool(load(environ={}).roles) == bool(old)
+    assert "secret" not in node.crontab + node.config.read_text()
+
+    before = node.crontab, node.config.read_text()
+    for environ in shell, {}:
+        node.install(environ)
+        assert (node.crontab, node.config.read_text()) == before
+
+
+def test_options_last_until_they_are_replaced(node):
+    assert node.install({"POLITY_ZONE": "a"}) == "--vote --expect 3 --zone a"
+    assert node.install(expect="5") == "--vote --expect 5 --zone a"
+    assert node.install(zone="") == "--vote --expect 5"
+
+
+def test_adopted_entries_keep_their_options(node, home):
+    node.crontab = "@reboot polity agent --detach\n"
+    assert node.install() == ""
+    entry = "polity agent --vote --detach --rpc-addr 127.0.0.1:7400 --state-dir votes --expect"
+    node.crontab = f"@reboot {entry} 7\n* * * * * SERF_RPC_AUTH=secret {entry} 3\n"
+    assert node.install({"POLITY_STATE_DIR": "/elsewhere"}) == "--vote --expect 7"
+    assert node.agents() == [("127.0.0.1:7400", "secret", f"{home}/votes", "polity")]
+
+
+def test_a_new_token_replaces_the_old_one(node):
+    node.install(SERF)
+    node.install({"SERF_RPC_AUTH": "new"})
+    assert node.agents()[0][:2] == ("127.0.0.1:7400", "new")
+
+
+def test_a_second_namespace_leaves_the_first_alone(node):
+    node.install(SERF, namespace="db")
+    assert node.install() == "--vote --expect 3 --namespace db"
+    (first,) = node.agents()
+    node.install({"SERF_RPC_ADDR": "127.0.0.1:7500", "SERF_RPC_AUTH": "other"}, namespace="web")
+    assert node.agents() == [first, ("127.0.0.1:7500", "other", first[2], "web")]
+    with pytest.raises(BadInput, match="db, web"):
+        node.install()
+    node.install({"SERF_RPC_ADDR": "127.0.0.1:7600", "SERF_RPC_AUTH": "third"}, namespace="polity")
+    assert node.agents()[0] == first
+    assert node.agents()[2][:2] == ("127.0.0.1:7600", "third")
+
+
+def test_the_directory_of_the_running_agent_stays(node, home):
+    add_ledger(home / "xdg/polity")
+    running = RunningAgent(log=f"{add_ledger(home / 'votes')}/agent.log")
+    node.install({"XDG_STATE_HOME": f"{home}/xdg"}, running)
+    assert node.agents()[0][2] == f"{home}/votes"
+    for agent in running, None:
+        with pytest.raises(BadConfiguration, match=f"in {home}/votes"):
+            node.install(running=agent, state_dir=f"{home}/new")
+
+
+def test_a_variable_in_the_crontab_that_would_hide_the_setting_is_reported(node):
+    node.crontab = "SERF_RPC_ADDR=127.0.0.1:1\n"
+    with pytest.raises(BadConfiguration, match="crontab sets SERF_RPC_ADDR"):
+        node.install(SERF)

@@ -1,0 +1,27 @@
+"""A fixture for the home directory of an ordinary user who has set no variables."""
+
+import os
+import pwd
+
+import pytest
+
+from polity_cli.core.config import environment
+
+
+@pytest.fixture
+def home(tmp_path, monkeypatch):
+    for name in [name for name in os.environ if name.startswith(("POLITY_", "SERF_", "XDG_"))]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    account = pwd.struct_passwd(("ops", "x", 1000, 1000, "", str(tmp_path), "/bin/sh"))
+    monkeypatch.setattr(pwd, "getpwuid", lambda _: account)
+    monkeypatch.setattr(environment, "SYSTEM_CONFIG", "/nonexistent")
+    return tmp_path
+
+
+def add_ledger(folder, namespace="polity"):
+    folder.mkdir(parents=True, exist_ok=True)
+    (folder / f"{namespace}@n1.ledger").touch()
+    return str(folder)
