@@ -14,6 +14,7 @@ from polity_cli.core.config.agent_records import (
     has_ledger,
     read_record,
     record_path,
+    recorded_state_dir,
     rpc_port,
 )
 from polity_cli.core.config.paths import escaped
@@ -32,21 +33,26 @@ def record_redirect(settings: Settings, load_settings: Callable[..., Settings]) 
     """Record it if only variables select this namespace or Serf agent. Raises OSError."""
     with suppress(BadConfiguration, BadInput):  # then cron starts no agent at all
         in_cron = load_settings(environ={})
-        options = shell_line(["--namespace", settings.namespace, "--rpc-addr", settings.rpc_addr])
         for rpc_addr in (in_cron.rpc_addr, settings.rpc_addr):  # the crontab may supply only the address
             if (in_cron.namespace, rpc_port(rpc_addr)) != (settings.namespace, rpc_port(settings.rpc_addr)):
-                _write(record_path(REDIRECT, in_cron.namespace, rpc_addr), options)
+                _write(
+                    record_path(REDIRECT, in_cron.namespace, rpc_addr),
+                    f"{settings.namespace} {settings.rpc_addr}",
+                )
 
 
 def check_not_redirected(settings: Settings) -> None:
     """Raise BadConfiguration if the user's shell meant another agent, and this one has never run."""
     path = record_path(REDIRECT, settings.namespace, settings.rpc_addr)
-    options = read_record(path)
-    if options and not read_record(record_path(STATE_DIR, settings.namespace, settings.rpc_addr)):
+    namespace, _, rpc_addr = read_record(path).partition(" ")
+    if namespace and not recorded_state_dir(settings.namespace, settings.rpc_addr):
+        options = ["--namespace", namespace, "--rpc-addr", rpc_addr]
         raise BadConfiguration(
             f"started no agent in the namespace {settings.namespace} for Serf at {settings.rpc_addr}, "
-            f"because it could bootstrap a second cluster: your shell's variables selected {options}",
-            hint=f"run `polity agent --install {options}`. If you want both agents, delete {path} instead",
+            f"because it could bootstrap a second cluster: your shell's variables selected "
+            f"{namespace} at {rpc_addr}",
+            hint=f"run `polity agent --install {shell_line(options)}`. If you want both agents, "
+            f"delete {path} instead",
         )
 
 

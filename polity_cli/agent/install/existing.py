@@ -72,8 +72,16 @@ def find_installation(request: AgentCommand) -> Installation:
     return Installation(namespace, commands, entries, crontab, cron_error, others)
 
 
-def other_setup(namespace: str, rpc_addr: str) -> str:
-    """Describe the setup that is responsible for this node's agent instead, or return ""."""
+def other_setup(wanted: AgentCommand) -> str:
+    """Describe the setup that is responsible for this node's agent instead, or return "".
+
+    That includes the address in the configuration file, which an installation would replace.
+    """
+    addresses = dict.fromkeys((wanted.rpc_addr, AgentCommand({}, {}).rpc_addr))
+    return next(filter(None, (_other_setup_at(wanted.namespace, address) for address in addresses)), "")
+
+
+def _other_setup_at(namespace: str, rpc_addr: str) -> str:
     # An ordinary user may be unable to read the RPC token of such a node, so its settings are not loaded.
     settings = load(namespace=namespace, rpc_addr=rpc_addr, config=os.devnull, environ={})
     found = enabled_unit(settings)

@@ -55,7 +55,7 @@ def install(options: Options, report: Report) -> list[PolityError]:
     with _one_at_a_time():
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
-        if setup := other_setup(wanted.namespace, wanted.rpc_addr):
+        if setup := other_setup(wanted):
             report(f"nothing was changed: {setup}")
             return []
         old = _installed_settings(installed, wanted.settings())
@@ -90,7 +90,7 @@ def uninstall(options: Options, report: Report) -> None:
     with _one_at_a_time():
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
-        if not installed.commands and (setup := other_setup(wanted.namespace, wanted.rpc_addr)):
+        if not installed.commands and (setup := other_setup(wanted)):
             report(f"nothing was changed: {setup}")
             return
         if installed.cron_error and not isinstance(installed.cron_error, CronUnavailable):
@@ -106,7 +106,7 @@ def uninstall(options: Options, report: Report) -> None:
         if unit.is_installed(agent_unit):
             unit.remove_unit(agent_unit)
             report(f"stopped and removed the systemd unit {agent_unit.name}")
-        is_left_to_unit = installed.commands and other_setup(wanted.namespace, wanted.rpc_addr)
+        is_left_to_unit = installed.commands and other_setup(wanted)
         running = identify_agent(settings)
         if running and (running.log or not is_left_to_unit):
             stop_agent(settings)

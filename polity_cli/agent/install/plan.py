@@ -73,9 +73,12 @@ def plan_installation(
     if is_shells_namespace and settings.namespace != in_cron.namespace and not _has_votes(in_cron):
         values["namespace"] = settings.namespace
     # The user's other agents read the same file, and can share only the settings of the same Serf agent.
-    is_same_serf = all(rpc_port(other.rpc_addr) == rpc_port(settings.rpc_addr) for other in installed.others)
+    others = list(installed.others)
+    if in_cron.namespace != settings.namespace and _has_votes(in_cron):
+        others.append(in_cron)  # such as the agent of the Debian package
+    is_same_serf = all(rpc_port(other.rpc_addr) == rpc_port(settings.rpc_addr) for other in others)
     unsaved = {}
-    if installed.others:
+    if others:
         keys = [key for key in values if not (is_same_serf and key.startswith("rpc_"))]
         unsaved = {key: values.pop(key) for key in keys}
     change = plan_change(in_cron, values)

@@ -35,8 +35,8 @@ def upgrade() -> int:
         if os.geteuid() or not systemd.is_running():
             raise Unfit(
                 "`polity upgrade` needs root and systemd",
-                hint="if systemd runs the agent, use sudo. To upgrade a detached agent, run `polity agent "
-                "--stop`, and start it again with the same options",
+                hint="if polity.service runs the agent, use sudo. Otherwise run `polity agent --install` as "
+                "the agent's user",
             )
         inspection.check_systemd(as_root=True)
         # Reload the supervisors first, so that their extended leases also cover the agent's restart.

@@ -70,8 +70,8 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     type=int,
     metavar="N",
     help="With --vote: bootstrap a new cluster as soon as N such agents are up, and never with fewer. N must "
-    f"be at least 3. With more than {MAX_VOTERS} nodes, first start three, and run "
-    "`polity found --expect 3`.",
+    f"be at least 3, and more than half of the nodes if Serf is starting too. With more than {MAX_VOTERS} "
+    "nodes, first start three, and run `polity found --expect 3`.",
 )
 @click.option(
     "--zone",

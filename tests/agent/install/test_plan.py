@@ -116,6 +116,14 @@ def test_a_second_namespace_leaves_the_first_alone(node):
     assert node.agents()[2][:2] == ("127.0.0.1:7600", "third")
 
 
+def test_an_agent_that_something_else_starts_keeps_its_settings(node, home):
+    add_ledger(home / ".local/state/polity")
+    before = essentials(load())
+    node.install(SERF | {"POLITY_NAMESPACE": "db"})
+    assert essentials(load()) == before
+    assert node.agents() == [("127.0.0.1:7400", "secret", before[2], "db")]
+
+
 def test_the_directory_of_the_running_agent_stays(node, home):
     add_ledger(home / "xdg/polity")
     running = RunningAgent(log=f"{add_ledger(home / 'votes')}/agent.log")

@@ -191,7 +191,7 @@ def test_a_node_that_init_has_set_up_is_left_alone(site_of):
     pid = host.property("polity", "MainPID")
     for step in "true", "systemctl disable polity":
         host.do(step)
-        for command in INSTALL, as_ops(INSTALL), "polity agent --uninstall":
+        for command in INSTALL, as_ops(INSTALL), f"{SERF_ENV} {INSTALL}", "polity agent --uninstall":
             assert host.do(command).startswith("nothing was changed")
     assert (host.property("polity", "MainPID"), host.do("ls /var/spool/cron/crontabs")) == (pid, "")
 
@@ -204,7 +204,9 @@ def test_pipx_upgrades_the_previous_readmes_cluster_which_then_survives_a_power_
     site = site_of(3)
     db1, db2, db3 = site.hosts
     site.shared.chmod(0o777)
-    for name, source in ("old", releases.exported(releases.LATEST, tmp_path)), ("new", ROOT):
+    old = tmp_path / "old.tar"
+    subprocess.run(["git", "archive", "--prefix=old/", "-o", old, releases.LATEST], cwd=ROOT, check=True)
+    for name, source in ("old", old), ("new", ROOT):
         wheels = [sys.executable, "-m", "pip", "wheel", "-q", "-w", site.shared / name]
         subprocess.run([*wheels, source, "pip", "setuptools", "wheel"], check=True)
     pipx = "PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/{} pipx {} polity"

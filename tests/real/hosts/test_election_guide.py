@@ -127,6 +127,26 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     assert db2.do(as_ops("polity who -q primary")) == "db2\n", "the RPC token is still found"
 
 
+@pytest.mark.release
+@pytest.mark.timeout(900)
+def test_the_first_cron_entry_survives_a_broken_node_and_a_missed_run_is_reported(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        install(host)
+        start_serf(host)
+    set_up(site)
+    db1.do(as_ops("polity voters --ready --wait --timeout 50"))
+    entry = blocks("guides/elections", "crontab")[0].replace("0 3 * * *", "* * * * *")
+    command = as_ops(entry.split(maxsplit=5)[5])
+    db1.do(command)
+
+    db1.do(as_ops("polity agent --uninstall; rm .local/bin/polity"))  # its Serf stays alive
+    wait_for(lambda: db2.do(command) or len(calls(site, "send-report")) > 1, 120, "the next run")
+    assert calls(site, "send-report") == [["db1"], ["db2"]]
+    wait_for(lambda: "missed" in db3.run(as_ops("polity status")).stdout, 400, "a missed run")
+
+
 def test_the_readme_has_the_crontab_of_the_guide():
     readme = re.findall(r"```crontab\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
     assert readme == blocks("guides/elections", "crontab")[:2]

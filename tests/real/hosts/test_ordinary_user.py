@@ -75,5 +75,5 @@ def test_other_users_are_kept_out_of_the_agents_files(host):
     assert "run this command as ops" in host.run(f"{as_root} notify test").stderr
     assert "belongs to another user" in host.run(f"{as_nobody} agent --reload").stderr
     assert "(user ops)" in host.do(f"{as_root} agent --reload")
-    assert "polity agent --stop" in host.run(as_ops("polity upgrade")).stderr
+    assert "polity agent --install" in host.run(as_ops("polity upgrade")).stderr
     assert host.do(f"find {HOME} -user root") == ""
