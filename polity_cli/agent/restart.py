@@ -5,6 +5,7 @@ not enough, the start is refused, because agents without their votes would boots
 """
 
 import os
+import pwd
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -17,6 +18,7 @@ from polity_cli.core.config.agent_records import (
     recorded_state_dir,
     rpc_port,
 )
+from polity_cli.core.config.environment import standard_state_dir
 from polity_cli.core.config.paths import escaped
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.shell import shell_line
@@ -27,6 +29,11 @@ from polity_cli.system import files
 def record_state_dir(settings: Settings, state_dir: str) -> None:
     """Make this directory the default for the agent's namespace and Serf port. Raises OSError."""
     _write(record_path(STATE_DIR, settings.namespace, settings.rpc_addr), os.path.abspath(state_dir))
+    if os.geteuid() and state_dir == standard_state_dir({}):
+        with suppress(KeyError):  # the shell's HOME has selected the directory, and cron may have another
+            home = pwd.getpwuid(os.geteuid()).pw_dir
+            if os.access(home, os.W_OK):
+                _write(record_path(STATE_DIR, settings.namespace, settings.rpc_addr, home), state_dir)
 
 
 def record_redirect(settings: Settings, load_settings: Callable[..., Settings]) -> None:

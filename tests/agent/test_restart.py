@@ -51,6 +51,13 @@ def test_a_shell_finds_the_ledger_of_an_agent_that_cron_has_started(home):
     assert load(environ=shell).state_dir == usual
 
 
+def test_cron_finds_the_votes_of_a_shell_with_another_home(home, monkeypatch):
+    monkeypatch.setenv("HOME", f"{home}/other")
+    votes = start(home / "other/.local/state/polity")
+    monkeypatch.setenv("HOME", str(home))
+    assert load().state_dir == votes
+
+
 def test_a_renamed_host_finds_its_votes_and_hosts_can_share_a_home(home, monkeypatch):
     first = start(home / "first")
     with monkeypatch.context() as patch:

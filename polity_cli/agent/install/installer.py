@@ -98,6 +98,8 @@ def uninstall(options: Options, report: Report) -> None:
                 f"nothing was changed, because {installed.cron_error}",
                 hint="repeat this command when `crontab -l` works",
             )
+        if installed.cron_error and which("crontab"):
+            report(f"did not check your crontab, because {installed.cron_error}")
         settings = _installed_settings(installed, wanted.settings())
         if installed.entries:
             write_crontab(installed.crontab.text, installed.crontab.without(installed.entries))

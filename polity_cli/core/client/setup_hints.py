@@ -12,6 +12,10 @@ JOIN_HINT = (
     "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "
     "`polity found --expect 1`"
 )
+_ALONE_HINT = (
+    "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
+    "polity on this machine alone, run `polity found --expect 1`"
+)
 
 
 def demo_hint() -> str:
@@ -39,6 +43,8 @@ def missing_voters_hint(members: Collection[Node]) -> str:
             )
         if voters >= expected:
             return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
+        if len(members) == 1:
+            return _ALONE_HINT
         option = "" if expected == FEWEST_VOTERS else f" --expect {shell_word(str(expected))}"
         return f"run `polity agent --install{option}` on more nodes. {demo_hint()}"
     if len(members) > 1:
@@ -46,7 +52,4 @@ def missing_voters_hint(members: Collection[Node]) -> str:
         return f"run `polity agent --install` {where}, and try again. {demo_hint()}"
     if not any(node.votes for node in members):
         return f"run `polity agent --install` next to the Serf agent, and try again. {demo_hint()}"
-    return (
-        "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
-        "polity on this machine alone, run `polity found --expect 1`"
-    )
+    return _ALONE_HINT

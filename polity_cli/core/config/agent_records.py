@@ -1,4 +1,4 @@
-"""Records where a user's agent keeps its votes, in a place that no variable but HOME selects.
+"""Records where a user's agent keeps its votes, in a place that cron's commands find too.
 
 Cron lacks the variables of the user's shell. If it restarted all agents in an empty directory after a power
 cut, they would bootstrap a second cluster. A setting would not prevent that, because /etc/polity/polity.toml
@@ -23,9 +23,9 @@ REDIRECT = "redirect"
 _DEFAULT_PORT = "7373"
 
 
-def record_path(kind: str, namespace: str, rpc_addr: str) -> str:
-    """Return the path of this host's record."""
-    return f"{_folder()}/{escaped(namespace)}@{rpc_port(rpc_addr)}@{escaped(os.uname().nodename)}.{kind}"
+def record_path(kind: str, namespace: str, rpc_addr: str, home: str = "") -> str:
+    """Return the path of this host's record, by default in this process's home directory."""
+    return f"{_folder(home)}/{escaped(namespace)}@{rpc_port(rpc_addr)}@{escaped(os.uname().nodename)}.{kind}"
 
 
 def read_record(path: str) -> str:
@@ -65,8 +65,8 @@ def rpc_port(rpc_addr: str) -> str:
     return port if port.isdecimal() else _DEFAULT_PORT
 
 
-def _folder() -> str:
-    return f"{_own_home()}/.config/polity/agents"
+def _folder(home: str = "") -> str:
+    return f"{home or _own_home()}/.config/polity/agents"
 
 
 def _own_home() -> str:
