@@ -13,9 +13,9 @@ Horizons have two sources, each of which establishes that invariant:
 
 - Every group rescue creates one, for the roles that no survivor knows (`rescue.py`). The only voter has that
   horizon from the start, and has decided all known roles above it. Each later rescue raises its term.
-- An early version's coordinator raises one to delete *tombstones*, the vacancies of forgotten roles, after
-  it has carried over all other roles. It may have died when only one voter had accepted the horizon, so no
-  later coordinator can rule one out. Today's coordinators carry tombstones over, and raise no horizon.
+- Stored ledgers may have one that was raised to delete *tombstones*, the vacancies of forgotten roles, after
+  all other roles had been carried over. Only one voter may have accepted that horizon, so no coordinator can
+  rule one out. Coordinators themselves carry tombstones over, and raise no horizon.
 
 Voters and readers maintain the invariant as follows:
 
@@ -45,8 +45,6 @@ What users can notice:
 - After the first membership change, the first election for an unused name takes two round trips.
 - With a horizon, new names start above its term. If two old coordinators left different horizons, the term
   shown for an unused name can fall until a change has merged them. No holder's term repeats.
-- Voters that predate horizons do not count for a last record that has a horizon, and refuse a ledger that has
-  one.
 """
 
 from collections.abc import Collection
@@ -148,7 +146,7 @@ class NextHorizon(NamedTuple):
         return self.ballot if voter_list.is_joint else ZERO
 
     def is_shown_by(self, state: State, voter_list: VoterList) -> bool:
-        """Return whether this voter's acceptance counts. Voters that predate horizons report none."""
+        """Return whether this voter's acceptance counts, which requires that it has stored the horizon."""
         return state.confirmed_ballot >= self.sent_in(voter_list)
 
     def needs_new_lists(self, voter_list: VoterList) -> bool:
