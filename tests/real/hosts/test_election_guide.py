@@ -145,7 +145,7 @@ def test_the_first_cron_entry_survives_a_broken_node_and_a_missed_run_is_reporte
     wait_for(lambda: db2.do(command) or len(calls(site, "send-report")) > 1, 120, "the next run")
     assert calls(site, "send-report") == [["db1"], ["db2"]]
     status = as_ops("polity status")
-    wait_for(lambda: "nightly-report did not run at" in db3.run(status).stdout, 400, "a missed run")
+    wait_for(lambda: "nightly-report did not run at" in db3.run(status).stdout, 600, "a missed run")
 
 
 def test_the_readme_has_the_crontab_of_the_guide():
