@@ -96,6 +96,8 @@ def test_cron_restarts_the_agent_with_the_settings_of_the_shell(site):
     assert agents(host) == before
     assert "restarted the agent" in host.do(as_ops(f"{INSTALL} --expect 4"))
     assert crontab(host).count("--vote --expect 4 --zone a --detach") == 2
+    as_root = f"HOME=/root {SERF_ENV} {INSTALL}"
+    assert "belongs to another user" in host.run(f"mount -t tmpfs tmpfs /root && {as_root}").stderr
 
     power_cut(site)
     wait_for_holder(host)
@@ -177,7 +179,7 @@ def test_without_cron_root_gets_a_system_unit(site):
     power_cut(site)
     wait_for_holder(host, as_root)
     assert [host.property("polity-agent", "MainPID")] == agents(host)
-    assert "belongs to another user" in host.run(as_ops(f"{SERF_ENV} {INSTALL}")).stderr
+    assert host.do(as_ops(f"{SERF_ENV} {INSTALL}")).startswith("nothing was changed")
     host.do(as_root("polity agent --uninstall"))
     assert (agents(host), host.property("polity-agent", "LoadState")) == ([], "not-found")
 
