@@ -265,7 +265,7 @@ class Polity:
 
         Example:
             ```python
-            with polity.hold("importer") as held:
+            with polity.hold("importer", service=True) as held:
                 while held.wait(1):
                     import_next_batch(held.term)
             ```
@@ -283,8 +283,8 @@ class Polity:
             kill_grace_s: How long the block may take to stop after losing the role, like `--kill-grace`.
             take_over: Whether to replace a holder whose lease has expired.
             kill: Have the kernel kill this process if the block is still running after `kill_grace_s`.
-            service: Treat the role as a service: `polity status` reports it as down while it has no holder,
-                and a drain waits for a standby.
+            service: Pass True if the block never finishes by itself. A drain or a pause then stops it instead
+                of waiting for it, and `polity status` reports the role as down while it has no holder.
         """
         if wait is not True and (wait is None or not wait >= 0):
             raise BadInput(f"wait must be True, False or a number of seconds, not {wait!r}")
@@ -294,7 +294,7 @@ class Polity:
         self._check_table(role)
         spec = RunSpec(
             role,
-            BlockSpec(is_service=service, is_lock=not isinstance(wait, bool) and wait < inf),
+            BlockSpec(is_service=service),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
             Slot(check_slot(slot)) if slot else None,
             reason=user_reason(reason),
@@ -471,7 +471,7 @@ class Polity:
         timeout_s: float = DEFAULT_TIMEOUT_S,
         wait: bool = False,
         reason: str = "",
-        force: bool | None = None,
+        force: bool = False,
         wait_for_jobs: bool = False,
         until_up: bool = False,
     ) -> Election:
@@ -482,9 +482,8 @@ class Polity:
 
         Args:
             to: The target node.
-            force: What to do if the target is not a standby for the role. False refuses, like `polity
-                transfer`, and True transfers anyway. The default refuses for a service from `polity service
-                add`, and moves other roles with a logged warning, as their program may start later.
+            force: Transfer a service, job or lock even if the target is not a standby for it. Nothing then
+                runs until its program starts there.
             wait_for_jobs: Wait for running `--with` jobs instead of interrupting them and logging their
                 names.
             until_up: Wait until the service has been up on the target for 5 seconds.
@@ -611,7 +610,7 @@ class Polity:
         Args:
             node: The node to drain. The default is this node.
             reason: A comment for `polity status`.
-            force: Also stop running jobs, and services that have no standby.
+            force: Also stop running jobs and locks, and services that have no standby.
             keep: A hold to leave in place, for example a reboot lock around this call.
             timeout_s: The time limit.
 
@@ -640,8 +639,8 @@ class Polity:
     ) -> None:
         """Stop the service or job of `role` on all nodes until `resume`, and wait until it has stopped.
 
-        A service is stopped immediately. So is a lock that has waiters, unless it was taken with a timeout or
-        by a decorated function: the pause then goes before the waiters. Anything else is allowed to finish.
+        A service is stopped immediately. A job or lock is allowed to finish, and the pause goes before its
+        waiters.
 
         Args:
             role: The name of the role.
@@ -651,7 +650,7 @@ class Polity:
 
         Raises:
             RoleUnfilled: The role has never been held.
-            StillWorking: The service or job did not stop in time.
+            StillWorking: The work did not stop in time. The hint says if the role stays paused.
         """
         operation = Pause(role, 1, user_reason(reason), force=force)
         operation.run(self._retry_loop(timeout_s), self._client)

@@ -42,7 +42,7 @@ from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.holder import HolderOrder
 from polity_cli.roles.run.holding.confirmer import Confirmer
 from polity_cli.roles.run.lifecycle import Run
-from polity_cli.roles.run.spec import BlockSpec, RunSpec
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import Confirmed
 from polity_cli.roles.run.work import Ended, RunWork
 from polity_cli.system import uwsgi
@@ -237,7 +237,6 @@ class Hold:
         The function does not receive the hold, so it cannot check for a loss. An async function is cancelled.
         A plain function keeps running and can overlap with the next holder, unless you pass `kill=True`.
         Like a block, the function is not re-entrant, and a call raises `RoleLost` if the role was lost.
-        A drain or a pause waits for the call to return, so pass `service=True` if it never does.
 
         Example:
             ```python
@@ -254,8 +253,7 @@ class Hold:
                 "would run",
                 hint="use `with polity.hold(role, slot=...)` inside the function",
             )
-        spec = self._spec._replace(work=BlockSpec(is_service=self._spec.is_service, is_lock=True))
-        return decorate(function, spec.role, lambda: self._new_hold(spec))
+        return decorate(function, self._spec.role, lambda: self._new_hold(self._spec))
 
     def __enter__(self) -> Self:
         self._check_can_enter(None)

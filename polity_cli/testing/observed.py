@@ -19,8 +19,6 @@ from polity_cli.core.consensus.uses import next_slot
 from polity_cli.core.consensus.voter_list import Enrolled
 from polity_cli.core.transport.questions import Body
 from polity_cli.core.wire.report import STEADY_S, NodeReport, Phase, WorkReport
-from polity_cli.roles.run.holding.known_locks import LOCK_TOPIC
-from polity_cli.roles.run.use import is_known_lock
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
@@ -49,17 +47,6 @@ class ObservingSession(FakeSession):
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
-        if topic == LOCK_TOPIC:
-            return self._answers_about_lock(nodes, body["role"], body["term"])
-        return self._reports(nodes)
-
-    def _answers_about_lock(self, nodes: Collection[str], seat: str, term: int) -> Iterator[tuple[str, Body]]:
-        holds = [run.held for run in self._blocks.working_on(seat)]
-        must_finish = any(held and held.tenure.term == term and is_known_lock(held.spec) for held in holds)
-        for node in nodes:
-            yield node, {"must_finish": must_finish}
-
-    def _reports(self, nodes: Collection[str]) -> Iterator[tuple[str, Body]]:
         """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
         leases = _running_leases(self._blocks)
         for node in nodes:

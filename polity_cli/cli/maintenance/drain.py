@@ -25,7 +25,7 @@ from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 @click.option(
     "--force",
     is_flag=True,
-    help="Stop jobs, and services without a standby, instead of waiting. Release elected roles.",
+    help="Stop jobs, locks, and services without a standby, instead of waiting. Release elected roles.",
 )
 @reason_option
 @with_options(timeout=TIMEOUT_S)
@@ -33,8 +33,8 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
     """Move all services and jobs off NODE (default: this node), and keep them off until `polity undrain`.
 
     Use this before you patch or reboot a node. Services switch over to their standbys one at a time. The
-    command waits for running jobs to finish. If a service has no standby that can take over, it waits for
-    one.
+    command waits for running jobs and locks to finish. If a service has no standby that can take over, it
+    waits for one.
 
     The exit status is 0 only when nothing runs on NODE, and the undrained voters that can write to their
     disks form a quorum. Without --force, each moved service must also have been up elsewhere for 5 seconds.

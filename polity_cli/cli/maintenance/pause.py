@@ -26,7 +26,7 @@ from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 @click.option(
     "--force",
     is_flag=True,
-    help="Stop a running job instead of waiting for it. Also allows pausing a role that has never run.",
+    help="Stop a running job or lock instead of waiting. Also allows pausing a role that has never run.",
 )
 @max_option
 @reason_option
@@ -35,12 +35,11 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     """Stop the service or job ROLE on all nodes until you run `polity resume`.
 
     A service is stopped on every node that runs it, and its standbys keep waiting. A running job or lock is
-    allowed to finish, and later scheduled runs are skipped. However, a lock that others are waiting for is
-    stopped, unless it was taken with a timeout, such as --wait-for, or by a decorated Python function. In
-    that case, the pause goes before the waiters.
+    allowed to finish. The pause goes before the lock's waiters, and later scheduled runs are skipped.
 
-    The command exits with status 0 when nothing is running for ROLE and nothing can start. You need --max
-    only if ROLE is run by an earlier version of polity.
+    The command exits with status 0 when nothing is running for ROLE and nothing can start. If it fails while
+    it waits for a job or lock, it is undone. If ROLE stays paused, the error says so. You need --max only if
+    ROLE is run by an earlier version of polity.
     """
     operation = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:

@@ -92,7 +92,7 @@ class RunRecord(NamedTuple):
     invocation: RunInvocation | None = None
     """None without a terminal, and up to version 0.8.0."""
     must_finish: bool = False
-    """Whether the work is known to be a lock (`use.py`). Version 0.9.0 does not record this."""
+    """Whether the work is a lock. Only drains, pauses and agents of version 0.11.0 read this."""
 
 
 class RunLock:
@@ -376,16 +376,6 @@ def suspended_roles(state_dir: str, namespace: str, node: str) -> Iterator[str]:
             record = _read_record(path)
             if record and record.invocation and _is_bound(_suspension_socket(record.invocation.id)):
                 yield record.role
-
-
-def record_of_term(state_dir: str, namespace: str, node: str, role: str, term: int) -> RunRecord | None:
-    """Return the record of the run that holds the role in `term`, or is in its election. Raises OSError."""
-    by_term = {}
-    for name in (role, role + _SPARE_LOCK_SUFFIX):
-        with suppress(FileNotFoundError):
-            if record := _read_record(file_of_role(state_dir, namespace, node, name, "run")):
-                by_term[record.term] = record
-    return by_term.get(term) or by_term.get(0)
 
 
 def _read_record(path: str) -> RunRecord | None:

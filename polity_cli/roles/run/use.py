@@ -1,14 +1,12 @@
 """Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
 
-from math import inf
-
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
 from polity_cli.errors import PolityError
 from polity_cli.roles.run.slots.time_zone import zone_name
-from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, BlockSpec, RunSpec
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 
@@ -21,18 +19,6 @@ def use_of(spec: RunSpec) -> RoleUse | None:
     if spec.kind is Kind.LOCK and (spec.is_block or spec.seats == 1):
         return None
     return RoleUse(spec.kind, spec.seats)
-
-
-def is_known_lock(spec: RunSpec) -> bool:
-    """Return whether the options show that the work is a lock, which a drain or a pause lets finish.
-
-    Other blocks and commands may be servers, which never finish.
-    """
-    if spec.kind is not Kind.LOCK:
-        return False
-    if isinstance(spec.work, BlockSpec) and spec.work.is_lock:
-        return True
-    return spec.wait_for_s < inf
 
 
 def record_use_if_held_permanently(session: Session, spec: RunSpec, tenure: Tenure) -> bool:

@@ -1,8 +1,8 @@
 """Moves the roles off a node that is marked as drained. This is the second phase of a drain.
 
-Roles move one at a time. The next one moves when the previous command has exited (`departures.py`) and its
-service is up elsewhere (`moved_services.py`). Each move is a recall rather than a transfer, so that the queue
-can skip a standby that has just failed.
+Jobs and locks are allowed to finish. Services move one at a time. The next one moves when the previous one
+has exited (`departures.py`) and is up elsewhere (`moved_services.py`). Each move is a recall rather than a
+transfer, so that the queue can skip a standby that has just failed.
 
 A `polity elect` that checked for the mark just before it was written can still fill a vacancy. The next drain
 reports that role.
@@ -26,18 +26,18 @@ from polity_cli.monitoring.view.policy import Operation, Ruling, ruling
 from polity_cli.monitoring.view.reader import read_view
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run import reasons
-from polity_cli.roles.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.roles.run.holding.known_locks import KnownLocks
+from polity_cli.roles.run.handover import is_held_by_run
 from polity_cli.roles.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
+from polity_cli.services.maintenance.holders import has_command, kind_of_holder
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.services.maintenance.refusals import enforce
 from polity_cli.services.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
-from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, why_lock_is_awaited
+from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, LOCK_MAY_FINISH
 from polity_cli.system.clock import Deadline
 
 _MOVE_ELECTED_HINT = Hint(
@@ -78,6 +78,10 @@ class MoveDeferred(NamedTuple):
     needs_standby: bool = False
 
 
+_RUNNING_JOB = MoveDeferred("is still running")
+_RUNNING_LOCK = MoveDeferred(f"is still running, {LOCK_MAY_FINISH}", is_lock=True)
+
+
 class Evacuation:
     """Moves all roles off a node that is marked as drained.
 
@@ -99,7 +103,6 @@ class Evacuation:
         self._checks = checks
         self.services = services
         self._dead_runs = dead_run_detector
-        self._locks = KnownLocks()
         self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
@@ -153,10 +156,6 @@ class Evacuation:
                 hint="`polity status` shows what is running there",
             )
 
-    def _must_finish(self, kind: Kind | None) -> bool:
-        """Return whether to wait for this kind of work, even if another node is waiting for its role."""
-        return kind is Kind.JOB
-
     def _update_held_roles(self, session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Tenure]:
         """Return the roles that must still leave the node. Raises PolityError if they cannot."""
         self._check_not_undone(tenures)
@@ -202,8 +201,8 @@ class Evacuation:
                 if isinstance(result, RoleRecalled):
                     return Obstacle(f"{result.role} is moving off {self._node}")
                 deferred[role] = result
-            elif _has_command(session, role, tenure):
-                deferred[role] = MoveDeferred("is still running")
+            elif has_command(session, role, tenure):
+                deferred[role] = _RUNNING_LOCK
             else:
                 elected.append(role)
         if not deferred:
@@ -247,13 +246,9 @@ class Evacuation:
             return self._recall(session, role, tenure, reason)
         if tenure.slot != tenure.after_slot:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
-        if self._must_finish(kind):
-            if kind is Kind.JOB:
-                return MoveDeferred("is still running")
-            return MoveDeferred("is still running, and is allowed to finish as a lock", is_lock=True)
-        if kind is not Kind.SERVICE and self._locks.must_wait(session, role, tenure):
-            why = why_lock_is_awaited(is_known=self._locks.is_known(role, tenure))
-            return MoveDeferred(f"is still running, {why}", is_lock=True)
+        kind = kind_of_holder(session, role, tenure, kind)
+        if kind is not Kind.SERVICE:
+            return _RUNNING_JOB if kind is Kind.JOB else _RUNNING_LOCK
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return MoveDeferred(_why_waiting(wait))
@@ -261,9 +256,8 @@ class Evacuation:
         if not confirmation.poll_for_ready_standby(session, view):
             return MoveDeferred(confirmation.obstacle, needs_standby=not confirmation.nodes)
         del self._confirmations[role]
-        if kind is Kind.SERVICE:
-            startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
-            self.services.startups[role] = startup
+        startup = TargetStartup(role, tenure.term, confirmation.nodes, reporting_nodes(view, role))
+        self.services.startups[role] = startup
         left_s = max(lease.left_s for lease in session.leases.latest(role, deadline=operation_deadline()))
         return self._recall(session, role, tenure, reason, start_by=Deadline(left_s + 2 * FIRST_LEASE_S))
 
@@ -310,7 +304,7 @@ def elected_roles(
             continue
         if not (
             _is_held_by_process(session, role, tenure, view.kind_of(role))
-            or _has_command(session, role, tenure)
+            or has_command(session, role, tenure)
         ):
             elected.append(role)
     return elected
@@ -337,11 +331,3 @@ def _why_waiting(objection: Objection) -> str:
 
 def _is_held_by_process(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
     return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, operation_deadline())
-
-
-def _has_command(session: Session, role: str, tenure: Tenure) -> bool:
-    """Return whether a command is running in an unleased tenure, as with --keep or an earlier version."""
-    return (
-        wait_for_runs(session, role, tenure.emptied(b""), ended_up_to=0, deadline=operation_deadline()).left_s
-        > 0
-    )

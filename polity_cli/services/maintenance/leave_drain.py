@@ -8,7 +8,6 @@ from collections.abc import Mapping
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.operations.active_roles import ActiveRoleReader
 from polity_cli.errors import Pinned, StillWorking
 from polity_cli.monitoring.view.reader import Depth, read_view
@@ -66,9 +65,6 @@ class LeaveEvacuation(Evacuation):
 
     def _check_not_undone(self, tenures: Mapping[str, Tenure]) -> None:
         """Do nothing, because there is no mark. `leave.py` checks the tag before each step."""
-
-    def _must_finish(self, kind: Kind | None) -> bool:
-        return kind is not Kind.SERVICE
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle:
         """Ask for another step, before which `leave.py` releases these roles."""

@@ -3,34 +3,35 @@
 A role is paused while the pseudo-node PAUSED holds it. That tenure has no lease and uses no slot, so no
 version of polity takes it over. A pause takes seat 1 first, and a process that acquires any other seat checks
 seat 1 afterwards. The pause therefore also covers seats that have never been used.
+
+While a pause waits for a lock on another seat, it holds only seat 1, which it releases again if it fails. A
+second pause that takes the other seats therefore starts a new term of seat 1 first, to prevent that.
 """
 
-from contextlib import closing
+from contextlib import closing, suppress
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.explain import never_held
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Purpose, Verdict
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.drains import check_unreserved
 from polity_cli.core.operations.seats import check_seats, read_seats, seat_name
-from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.wire.report import Phase
-from polity_cli.errors import BadInput, Pinned, StillWorking
+from polity_cli.errors import BadInput, ElectionAborted, Pinned, PolityError, StillWorking
 from polity_cli.hints import ITS_COMMAND, WAIT_LONGER, Hint
 from polity_cli.monitoring.view.objections import objections
 from polity_cli.monitoring.view.policy import Operation, ruling
-from polity_cli.monitoring.view.queues import read_queue_view
 from polity_cli.monitoring.view.reader import Depth, read_use_view, read_view
-from polity_cli.monitoring.view.standbys import waiting
 from polity_cli.roles.run import disk_pins, pins, reasons
 from polity_cli.roles.run.handover import is_held_by_run, wait_for_runs
-from polity_cli.roles.run.holding.known_locks import KnownLocks
 from polity_cli.roles.run.takeover import DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
+from polity_cli.services.maintenance.holders import KeptRoles, kind_of_holder
 from polity_cli.services.maintenance.pause_place import PausePlace
 from polity_cli.services.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.services.maintenance.refusals import enforce
@@ -42,9 +43,13 @@ from polity_cli.services.maintenance.retry_loop import (
     operation_deadline,
     tenure_or_raise,
 )
-from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, why_lock_is_awaited
+from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, LOCK_MAY_FINISH
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
+
+_WAIT_OR_FORCE = WAIT_LONGER + Hint(
+    ", or stop it now with --force", for_library=", or stop it now with force=True"
+)
 
 
 class Pause:
@@ -64,31 +69,77 @@ class Pause:
         self._reason = reason
         self._force = force
         self._dead_runs = DeadRunDetector()
-        self._locks = KnownLocks()
+        self._kept_roles = KeptRoles()
         self._place = PausePlace()
         self._already_paused: set[str] = set()
         """The seats that another command has paused."""
+        self._may_be_paused = False
+        """Whether seat 1 was last seen paused, or a request to pause it has an unknown outcome."""
+        self._filled_vacancy: Tenure | None = None
+        """The tenure of seat 1, if this pause has taken it from no holder."""
+        self._is_undoable = False
+        """Whether this pause holds only seat 1, and is waiting for another seat."""
 
-    def run(self, retry_loop: RetryLoop, client: Client | None = None) -> None:
+    def run(self, retry_loop: RetryLoop, client: Client) -> None:
         """Return when no command of the role runs or can start. Raises PolityError.
 
-        A busy lock is vacant for only milliseconds, which polling would miss. With `client`, the pause is
-        notified of each release, like the waiters, and gives up its place in their queue at the end.
+        If the role stays paused after an error, the hint says so.
         """
         retry_loop.until(self._prepare)
-        if client is None:
-            retry_loop.until(self._pause_seats)
-        else:
-            try:
-                with closing(client.follow(self._node, [self.role], Stop())) as follower:
-                    retry_loop.until(self._pause_seats, follower)
-            finally:
-                self._place.leave(client)
         try:
+            self._acquire_seats(retry_loop, client)
             retry_loop.until(self._await_commands)
         except Pinned:
             retry_loop.until(self._release_seats)
             raise
+        except BaseException as error:  # a program that uses the library may get KeyboardInterrupt
+            self._undo(client)
+            if isinstance(error, PolityError):
+                error.hint = self._hint_after(error)
+            raise
+
+    def _acquire_seats(self, retry_loop: RetryLoop, client: Client) -> None:
+        """Pause all seats.
+
+        A busy lock is vacant for only milliseconds, which polling would miss. The pause is therefore notified
+        of each release, like the waiters, and has a place in their queue.
+        """
+        try:
+            with closing(client.follow(self._node, [self.role], Stop())) as follower:
+                retry_loop.until(self._pause_seats, follower)
+        finally:
+            self._place.leave(client)
+
+    def _undo(self, client: Client) -> None:
+        """Release seat 1 if the pause has changed nothing else.
+
+        A seat that was taken from a holder stays paused. A release would not give it back, and would let the
+        waiters of a halted lock continue.
+        """
+        tenure = self._filled_vacancy
+        if tenure is None or not self._is_undoable:
+            return
+        # The session is a new one, because those of an interrupted pause send nothing more.
+        with suppress(PolityError), client.session() as session:
+            outcome = session.recall(
+                self.role,
+                term=tenure.term,
+                released=tenure.released,
+                reason="the pause has failed",
+                deadline=operation_deadline(),
+            )
+            self._may_be_paused = tenure_or_raise(session, Purpose.RECALL, self.role, outcome).is_paused
+
+    def _hint_after(self, error: PolityError) -> str:
+        """Return the error's hint, followed by what the failed pause has left behind."""
+        hint = "run the command again to pause it" if isinstance(error, ElectionAborted) else error.hint
+        if not self._may_be_paused:
+            return hint
+        state = "stays paused" if self.role in self.paused else "may stay paused"
+        resume_hint = f"{self.role} {state} until you run `polity resume {shell_word(self.role)}`"
+        if isinstance(error, ElectionAborted) or not hint:
+            return resume_hint
+        return hint + f". {resume_hint}"
 
     def _release_seats(self, session: Session) -> None:
         """Undo a pause that has lost the race against a pin. The pinned node takes its role again."""
@@ -124,63 +175,90 @@ class Pause:
                 return Obstacle(f"{self.role} is not paused: {wait.text}", hint=WAIT_LONGER)
         return None
 
-    def _why_waiting(self, session: Session, seat: str, held: Tenure) -> str | None:
-        """Return why the holder's work should finish first, or None if it is a service, which never does.
-
-        A server in a plain block records no use, so a role with waiters also counts, unless it is known to be
-        a job or a lock.
-        """
-        running = f"it is still running on {held.holder}"
-        if held.slot != held.after_slot:
-            return f"{running} for the slot {held.slot}"
-        kind = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
-        if kind is Kind.SERVICE:
-            return None
-        if kind is Kind.JOB:
-            return running
-        if self._locks.must_wait(session, seat, held):
-            why = why_lock_is_awaited(is_known=self._locks.is_known(seat, held))
-            return f"{running}, {why}. {HOW_TO_MARK_A_SERVER}"
-        if waiting(read_queue_view(session, self.role, Deadline(ANSWER_S)), self.role):
-            return None
-        return f"{running}, and is allowed to finish as a lock with no waiters. {HOW_TO_MARK_A_SERVER}"
-
     def _pause_seats(self, session: Session) -> Obstacle | None:
         if obstacle := self._take(session, self.role):
             return obstacle
         others = _additional_seats(session, self.role, self._seats, operation_deadline())
+        tenures = {seat: session.tenure_of(seat, deadline=operation_deadline()) for seat in others}
+        unpaused = {seat: tenure for seat, tenure in tenures.items() if not tenure.is_paused}
+        obstacle = first_obstacle(self._unfinished_work(session, *seat) for seat in unpaused.items())
+        self._is_undoable = obstacle is not None and list(self.paused) == [self.role]
+        if obstacle is not None:
+            return obstacle
+        if unpaused and (obstacle := self._adopt_first_seat(session)):
+            return obstacle
         return first_obstacle(self._take(session, seat) for seat in others)
+
+    def _adopt_first_seat(self, session: Session) -> Obstacle | None:
+        """Start a new term of seat 1 if another pause has taken it, so that it can no longer be undone."""
+        if self.role not in self._already_paused:
+            return None
+        return self._replace(session, self.role, self.paused[self.role], self._reason)
 
     def _take(self, session: Session, seat: str) -> Obstacle | None:
         """Pause one seat. Reading first saves the voters a commit for each poll of a job in progress."""
         tenure = session.tenure_of(seat, deadline=operation_deadline())
+        if tenure.is_paused:
+            if tenure != self.paused.get(seat):
+                self._already_paused.add(seat)
+                tenure = _settle(session, seat)
+            return self._note_result(seat, tenure)
+        self._note_result(seat, tenure)
         if tenure.is_vacant:
-            outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=operation_deadline())
-            tenure = tenure_or_raise(session, Purpose.ELECT, seat, outcome)
-        elif not tenure.is_paused:
-            return self._pause_held_seat(session, seat, tenure)
-        elif tenure != self.paused.get(seat):
+            return self._fill_vacancy(session, seat)
+        return self._pause_held_seat(session, seat, tenure)
+
+    def _fill_vacancy(self, session: Session, seat: str) -> Obstacle | None:
+        self._may_be_paused = True
+        outcome = session.elect(seat, as_node=PAUSED, reason=self._reason, deadline=operation_deadline())
+        tenure = tenure_or_raise(session, Purpose.ELECT, seat, outcome)
+        if outcome.verdict is Verdict.HELD:
             self._already_paused.add(seat)
-            tenure = _settle(session, seat)
+        elif outcome.verdict is Verdict.WON and seat == self.role:
+            self._filled_vacancy = tenure
         return self._note_result(seat, tenure)
 
     def _pause_held_seat(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
         """Pause a seat that a node holds, unless its work should finish first."""
         reason = self._reason
-        is_of_a_run = is_held_by_run(session, seat, held, operation_deadline())
-        if is_of_a_run and (why := self._why_waiting(session, seat, held)):
-            if self._dead_runs.has_lapsed(session, seat, held, operation_deadline()):
+        if obstacle := self._job_or_lock(session, seat, held):
+            if self._has_died(session, seat, held):
                 # The cause decides whether the job is retried, so the comment must not replace it.
                 reason = reasons.lease_over(held.holder) + (f": {reason}" if reason else "")
             elif not self._force:
                 # Once seat 1 is paused, the waiters request no other seat.
-                if seat == self.role and self._locks.is_known(seat, held):
+                if seat == self.role and held.slot == held.after_slot:
                     self._place.keep(session, seat)
-                return Obstacle(
-                    f"{seat} is not paused: {why}",
-                    hint=WAIT_LONGER
-                    + Hint(", or stop it now with --force", for_library=", or stop it now with force=True"),
-                )
+                return obstacle
+        return self._replace(session, seat, held, reason)
+
+    def _unfinished_work(self, session: Session, seat: str, tenure: Tenure) -> Obstacle | None:
+        """Return the obstacle that `_take` would meet, without changing anything."""
+        if tenure.is_vacant or self._force or self._has_died(session, seat, tenure):
+            return None
+        return self._job_or_lock(session, seat, tenure)
+
+    def _has_died(self, session: Session, seat: str, held: Tenure) -> bool:
+        return self._dead_runs.has_lapsed(session, seat, held, operation_deadline())
+
+    def _job_or_lock(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
+        """Return an obstacle if the holder runs a job or a lock, rather than a service or nothing at all."""
+        is_of_a_run = is_held_by_run(session, seat, held, operation_deadline())
+        if not (is_of_a_run or self._kept_roles.may_run_command(session, seat, held)):
+            return None
+        text = f"{seat} is not paused: it is still running on {held.holder}"
+        if held.slot != held.after_slot:
+            return Obstacle(f"{text} for the slot {held.slot}", _WAIT_OR_FORCE)
+        recorded = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
+        kind = kind_of_holder(session, seat, held, recorded)
+        if kind is Kind.SERVICE:
+            return None
+        if kind is Kind.LOCK:
+            text += f", {LOCK_MAY_FINISH}. {HOW_TO_MARK_A_SERVER}"
+        return Obstacle(text, _WAIT_OR_FORCE)
+
+    def _replace(self, session: Session, seat: str, held: Tenure, reason: str) -> Obstacle | None:
+        self._may_be_paused = True
         outcome = session.transfer(
             seat,
             PAUSED,
@@ -190,10 +268,18 @@ class Pause:
             reason=reason,
             deadline=operation_deadline(),
         )
-        return self._note_result(seat, tenure_or_raise(session, Purpose.TRANSFER, seat, outcome))
+        tenure = tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
+        if outcome.verdict is not Verdict.TRANSFERRED and tenure.is_paused:
+            # Another pause came first. The next attempt has to treat the seat as that pause's.
+            return Obstacle(f"{seat} is being paused by another command", hint=WAIT_LONGER)
+        return self._note_result(seat, tenure)
 
     def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
+        if seat == self.role:
+            self._may_be_paused = tenure.is_paused
         if not tenure.is_paused:
+            self.paused.pop(seat, None)
+            self._already_paused.discard(seat)
             return Obstacle(f"{seat} is not paused: it is moving between nodes", hint=WAIT_LONGER)
         self.paused[seat] = tenure
         return None
@@ -204,17 +290,17 @@ class Pause:
         for seat, tenure in self.paused.items():
             if obstacle := self._still_running_obstacle(session, seat, tenure):
                 return obstacle
-        if any(
-            session.tenure_of(seat, deadline=operation_deadline()) != tenure
-            for seat, tenure in self.paused.items()
-        ):
-            if self._is_stopped_under_pin(session):
-                return None
-            raise StillWorking(
-                f"{self.role} was resumed before the pause finished",
-                hint="`polity status` shows where it is running",
-            )
-        return None
+        current = {seat: session.tenure_of(seat, deadline=operation_deadline()) for seat in self.paused}
+        if current == self.paused or self._is_stopped_under_pin(session):
+            return None
+        if all(tenure.is_paused for tenure in current.values()):  # another pause has started a new term
+            self.paused = current
+            return self._await_commands(session)
+        self._may_be_paused = current[self.role].is_paused
+        raise StillWorking(
+            f"{self.role} was resumed before the pause finished",
+            hint="`polity status` shows where it is running",
+        )
 
     def _is_stopped_under_pin(self, session: Session) -> bool:
         """Return whether a disk pin has replaced this pause. Such a pin waits for the service to stop.

@@ -23,8 +23,8 @@ _NUMBERS = 1_000_000
 class PausePlace:
     """The queue entry of one pause.
 
-    It belongs to the pseudo-node PAUSED. Every version counts only live Serf members as standbys, so no drain
-    or pause stops a lock because of this entry. Waiters up to version 0.10.0 skip it for the same reason.
+    It belongs to the pseudo-node PAUSED, which is no member of Serf and so never counts as a standby. The
+    entry outlives a killed pause, so a waiter ignores it in its last attempt (`roles/run/waiting/waiter.py`).
     """
 
     def __init__(self) -> None:

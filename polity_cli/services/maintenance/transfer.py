@@ -47,8 +47,8 @@ class TransferRequest(NamedTuple):
     holder: str | None = None
     term: int | None = None
     reason: str = ""
-    force: bool | None = False
-    """Whether to accept a target that is not eligible. None accepts it except for a managed service."""
+    force: bool = False
+    """Whether to accept a target that is not eligible."""
     wait_for_jobs: bool = False
     until_up: bool = False
     refuse_drained: bool = False
@@ -171,8 +171,9 @@ class Transfer:
         all_objections = objections(view, seat, to)
         if not request.force:
             all_objections = _recheck_target(session, view, seat, to, all_objections, deadline)
-        force = view.lock(seat).is_unused if request.force is None else request.force
-        result = ruling(Operation.TRANSFER, all_objections, force=force, wait_for_jobs=request.wait_for_jobs)
+        result = ruling(
+            Operation.TRANSFER, all_objections, force=request.force, wait_for_jobs=request.wait_for_jobs
+        )
         if wait := enforce(session, view, seat, result, self.warnings):
             raise _JobRunning(f"{seat} has not been transferred: {wait.text}", hint=WAIT_LONGER)
         holder = view.tenure(seat).holder

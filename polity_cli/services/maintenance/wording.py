@@ -5,9 +5,10 @@ from typing import NamedTuple
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.hints import WAIT_LONGER, Hint
 
+LOCK_MAY_FINISH = "and is allowed to finish as a lock"
 HOW_TO_MARK_A_SERVER = (
     "A server never finishes, so mark it with `service=True` in Python, or run it with `--wait` and "
-    "`--lease` instead of `--wait-for`"
+    "`--lease`, and without `--wait-for` or `--keep`"
 )
 
 
@@ -22,13 +23,6 @@ class EvacuationWording(NamedTuple):
     """What to do if work is still running on the node."""
     standby_hint: str
     """What to do if some of that work has no standby."""
-
-
-def why_lock_is_awaited(*, is_known: bool) -> str:
-    """Return why `KnownLocks.must_wait` is true, worded to follow "is still running,"."""
-    if is_known:
-        return "and is allowed to finish because its wait timeout or decorator marks it as a lock"
-    return "and its node has not yet reported whether it is a lock"
 
 
 def drain_wording(node: str) -> EvacuationWording:

@@ -7,6 +7,7 @@ from functools import partial
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.hints import ANOTHER_RUN
 from polity_cli.roles.run.conflicts import already_running_error
@@ -16,7 +17,6 @@ from polity_cli.roles.run.run_locks import RunLock, has_runner, lock_run, term_o
 from polity_cli.roles.run.slots.runs import slot_not_run_error
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.roles.run.stages import ChosenSeat, Locked
-from polity_cli.roles.run.use import is_known_lock
 from polity_cli.roles.run.waiting.queue import own_address
 from polity_cli.roles.run.waiting.wait_limit import WaitLimit
 from polity_cli.system.clock import Deadline
@@ -54,7 +54,7 @@ class LocalLock:
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
-        lock.must_finish = is_known_lock(spec)
+        lock.must_finish = spec.kind is Kind.LOCK
         return Locked(spec, lock)
 
     def release(self) -> None:

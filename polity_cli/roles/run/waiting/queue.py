@@ -102,12 +102,13 @@ class QueueView:
             self._skipped = 0
             self._last_read_s = -inf
 
-    def position(self, session: Session) -> Position:
-        """Count the live waiters and pauses ahead, extrapolating for the unlisted ones. Raises SerfError."""
+    def position(self, session: Session, *, counts_pauses: bool) -> Position:
+        """Count the live waiters ahead, extrapolating for the unlisted ones. Raises SerfError."""
         if not self._ahead:
             return Position()
         status = session.status_of({place.node for place in self._ahead})
-        status[PAUSED] = MemberStatus.ALIVE
+        if counts_pauses:
+            status[PAUSED] = MemberStatus.ALIVE
         alive = [place for place in self._ahead if status.get(place.node) == MemberStatus.ALIVE]
         here = sum(place.node == self._own.node for place in alive)
         return Position(len(alive) + self._skipped * len(alive) // len(self._ahead), here)

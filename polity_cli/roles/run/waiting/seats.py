@@ -229,10 +229,10 @@ class Seats:
         self.is_outdated = True
         return True
 
-    def update_position(self, session: Session) -> None:
+    def update_position(self, session: Session, *, counts_pauses: bool = True) -> None:
         """Update `position` from the Serf status of the waiters ahead. Raises SerfError."""
         if self.spec.wait:
-            self.position = self._view.position(session)
+            self.position = self._view.position(session, counts_pauses=counts_pauses)
 
     def await_better_priorities(self, give_up_s: float) -> None:
         """Delay this run's turn, so that runs that are starting at the same time can join the queue first.

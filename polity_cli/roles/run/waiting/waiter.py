@@ -252,6 +252,9 @@ class Waiter:
         while not self._frontend.stop.is_set():
             if not self._update(session, seats, is_first_poll=is_first_poll):
                 return 1  # the election bootstraps the cluster, or reports what is missing
+            # A pause that has left the seat open for the whole wait has probably been killed.
+            is_last_poll = not self.limit.has_time
+            seats.update_position(session, counts_pauses=not is_last_poll)
             due_s, seat = seats.next_opening(session, self._queries.asked_s)
             now_s = monotonic()
             is_due = now_s >= due_s
@@ -271,7 +274,8 @@ class Waiter:
             ask_at_s = self._queries.ask_at_s(session, seats, self._jitter)
             if now_s >= ask_at_s:
                 self._ask_quorum(session, seats)
-                self._check_deadline()
+                if is_last_poll or due_s == inf:  # an open seat gets a last poll
+                    self._check_deadline()
                 continue
 
             if not self._may_get_seat(seats):
@@ -294,7 +298,7 @@ class Waiter:
         return self._spec.wait or any(seat.is_in_doubt for seat in seats.all)
 
     def _update(self, session: Session, seats: Seats, *, is_first_poll: bool) -> bool:
-        """Refresh the hints and the queue position. Return False to go straight to an election instead."""
+        """Refresh the hints. Return False to go straight to an election instead."""
         try:
             if self._may_get_seat(seats):
                 seats.update(session, self._member.place, self.limit.limited(seats.spec.timeout_s))
@@ -306,7 +310,6 @@ class Waiter:
             raise
         if self._spec.seats > 1 and self._why is None:
             self._ask_quorum(session, seats)  # the ledger may not know yet of a seat that this node holds
-        seats.update_position(session)
         return True
 
     def _start_restart_delay(self, session: Session, seat: SeatState) -> bool:

@@ -1,0 +1,60 @@
+"""Finds out what a role's holder is running. A drain or a pause stops a service, and waits for the rest."""
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.operations.reports import read_reports
+from polity_cli.core.operations.seats import split_seat
+from polity_cli.core.transport.port import ANSWER_S
+from polity_cli.roles.run.handover import wait_for_runs
+from polity_cli.services.maintenance.retry_loop import operation_deadline
+from polity_cli.system.clock import Deadline
+
+_FIRST_LEASE_S = 5.0
+"""How long a run may take from its election to its first lease. It needs only a few round trips."""
+
+
+def kind_of_holder(session: Session, seat: str, held: Tenure, recorded: Kind | None) -> Kind:
+    """Return the kind of work that holds a seat, given the role's `recorded` use. Raises SerfError.
+
+    A service starts even if it fails to record its use (`roles/run/use.py`), so its node's report counts too.
+    """
+    if recorded is Kind.SERVICE:
+        return Kind.SERVICE
+    role, _ = split_seat(seat)
+    reports = read_reports(
+        session, [str(held.holder)], roles={role, seat}, fresh_s=None, deadline=Deadline(ANSWER_S)
+    )
+    for report in reports.values():
+        if any((work.kind, work.seat, work.term) == (Kind.SERVICE, seat, held.term) for work in report.work):
+            return Kind.SERVICE
+    return recorded or Kind.LOCK
+
+
+def has_command(session: Session, seat: str, held: Tenure) -> bool:
+    """Return whether a command is running in a tenure that does not expire, as with --keep."""
+    successor = held.emptied(b"")
+    return wait_for_runs(session, seat, successor, ended_up_to=0, deadline=operation_deadline()).left_s > 0
+
+
+class KeptRoles:
+    """Tells a command with --keep from a role that is merely held, as after `polity elect`.
+
+    Until the command has its first lease, the two look the same. A new holder therefore gets time for that
+    lease, unless no command has ever used the role.
+    """
+
+    def __init__(self) -> None:
+        self._deadlines: dict[tuple[str, int], Deadline] = {}
+
+    def may_run_command(self, session: Session, seat: str, held: Tenure) -> bool:
+        """Return whether a command is running in this tenure, or may be about to. Raises PolityError."""
+        # Read this first. Otherwise a lease that is recorded between the two reads would look finished.
+        leased_term = max(lease.term for lease in session.leases.latest(seat, deadline=operation_deadline()))
+        key = seat, held.term
+        if has_command(session, seat, held):
+            self._deadlines.pop(key, None)  # it may be the previous holder's, for which the new one waits
+            return True
+        if not 0 < leased_term < held.term:
+            return False
+        return self._deadlines.setdefault(key, Deadline(_FIRST_LEASE_S)).left_s() > 0
