@@ -165,18 +165,26 @@ def test_a_transfer_to_a_node_without_a_standby_is_refused_unless_forced(nodes, 
     n1 = nodes.connect()
     held = n1.hold("lonely").acquire()
     with pytest.raises(lib.BadInput, match="n2 is not a standby for lonely") as caught:
-        n1.run_transfer("lonely", "n2", force=False).result()
+        n1.run_transfer("lonely", "n2").result()
     assert "force=True" in caught.value.hint
     assert n1.tenure("lonely").term == held.term
-    assert n1.run_transfer("lonely", "n2").result().holder == "n2"
+    assert n1.run_transfer("lonely", "n2", force=True).result().holder == "n2"
     assert "n2 is not a standby for lonely, so it may not start there" in caplog.text
     held.release()
     nodes.revoke("lonely")
 
 
-def test_a_drain_moves_a_hold_to_its_waiter(nodes):
+def test_a_job_is_not_transferred_to_a_node_that_does_not_have_it(nodes):
+    n1 = nodes.connect()
+    with n1.hold("nightly", slot="1") as held:
+        with pytest.raises(lib.BadInput, match="n2 is not a standby for nightly"):
+            n1.run_transfer("nightly", "n2").result()
+        assert n1.tenure("nightly").term == held.term
+
+
+def test_a_drain_moves_a_service_to_its_standby(nodes):
     n1, n2 = nodes.connect(), nodes.connect("n2")
-    held = n1.hold("q").acquire()
+    held = n1.hold("q", service=True).acquire()
     held.on_loss(held.release)
     with pytest.raises(lib.StillWorking, match="q has no other standby") as caught:
         n1.drain(timeout_s=0.1)
@@ -184,7 +192,7 @@ def test_a_drain_moves_a_hold_to_its_waiter(nodes):
     with n1.hold("step", wait=False) as step:  # a step of the work that the drain waits for
         assert step.valid
     with ThreadPoolExecutor() as pool, n2:
-        successor = pool.submit(n2.hold("q").acquire)
+        successor = pool.submit(n2.hold("q", service=True).acquire)
         assert n1.drain() == ["q"]
         with pytest.raises(lib.Drained):
             n1.hold("r", wait=False).acquire()

@@ -133,8 +133,6 @@ class BlockSpec(NamedTuple):
 
     is_service: bool = False
     """Whether the block should always be running on some node. Its other options do not imply this."""
-    is_lock: bool = False
-    """Whether the block is a decorated function or has a timeout, so it is expected to end by itself."""
 
 
 class ServiceSpec(NamedTuple):

@@ -5,11 +5,12 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import uses
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.operations import leave_tags
 from polity_cli.core.operations.drains import DrainWatch
 from polity_cli.monitoring.view.view import View
-from polity_cli.services.maintenance.evacuation import Evacuation
+from polity_cli.services.maintenance import evacuation
 from polity_cli.services.maintenance.leave import NodeRetirement
 from polity_cli.services.maintenance.leave_drain import LeaveEvacuation
 from tests.proofs.simulation.runs.leaves import leave_of, lock
@@ -60,9 +61,8 @@ BUGS = {
     ),
     "a lock moves to its waiter": LeaveBug(
         "X4",
-        # Without a timeout, the holder is not known to be a lock, so a plain drain would stop it.
         _script(lock("n0", 1.0, 20.0)._replace(wait=False, wait_for_s=inf), lock("n1", 2.0, 1.0)),
-        (LeaveEvacuation, "_must_finish", Evacuation._must_finish),
+        (evacuation, "kind_of_holder", lambda *_: uses.Kind.SERVICE),
     ),
     "a service needs no standby": LeaveBug(
         "X5", _script(service("n0")), (LeaveEvacuation, "check_movable", _nothing), "n0"

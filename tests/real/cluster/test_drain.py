@@ -277,11 +277,11 @@ def test_a_drain_through_the_library_applies_to_the_programs_holds(cluster, tmp_
         Polity(rpc_addr=n2.rpc_addr, state_dir=str(n2.state_dir)) as second,
         ThreadPoolExecutor() as pool,
     ):
-        with pytest.raises(RoleLost), first.hold("web", lease_s=20) as held:  # noqa: PT012
+        with pytest.raises(RoleLost), first.hold("web", lease_s=20, service=True) as held:  # noqa: PT012
             with pytest.raises(StillWorking, match="web has no other standby") as late:
                 first.drain(timeout_s=0.5)
             assert "--" not in late.value.hint
-            successor = pool.submit(second.hold("web", lease_s=20).acquire)
+            successor = pool.submit(second.hold("web", lease_s=20, service=True).acquire)
             drain = pool.submit(second.drain, "n1", timeout_s=WAIT_LIMIT_S)
             assert not held.wait(WAIT_LIMIT_S)
             assert not drain.done()

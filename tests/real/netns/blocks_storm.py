@@ -120,7 +120,7 @@ class BlocksStorm:
         """Serf lists a suspect as alive, and may still declare it failed after the end of its partition."""
         try:
             with self._polity() as polity:
-                polity.run_transfer(ROLE, target, wait=True).result()
+                polity.run_transfer(ROLE, target, wait=True, force=True).result()
         except BadInput as error:
             if f"Serf does not show {target} as alive" not in str(error):
                 raise

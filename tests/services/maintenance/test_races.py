@@ -110,8 +110,9 @@ def test_a_pause_records_that_a_job_has_died_whatever_its_reason(cluster, reason
     n1.elect("backup", leased=True, slot="1")
     n1.leases.renew("backup", 1, 2, deadline=operation_deadline())
     cluster.sleep(5)
+    client = cluster.client("n2")
     Pause("backup", 1, reason, force=False).run(
-        RetryLoop(cluster.client("n2").session, Deadline(60), Stop(), print)
+        RetryLoop(client.session, Deadline(60), Stop(), print), client
     )
     stored = n1.tenures("backup")[0].reason
     assert ending_of(stored).calls_for_retry

@@ -6,9 +6,9 @@
     D3    a drain without --force cuts no job off, and stops no service that has no fit standby
     P1    from the success of a pause until a resume begins, nothing of the role runs, on any seat
     P2    a pause without --force cuts no job off
-    P3    without faults, no waiter starts a known lock with one seat while a pause waits for it
-    P4    a pause stops no lock that has no waiter
-    K     neither interrupts a lock with a timeout, unless the lock's node cannot report it
+    P3    without faults, no waiter starts a lock with one seat while a pause waits for it
+    P4    after a pause has failed without naming `resume`, even a short wait gets the free lock
+    K     without --force, neither interrupts a lock
     D4    after the faults, work that waits for a nested run ends, and so does the drain that waits for it
     L     after the faults, the undrains and the resumes, the service runs again: on a node that was drained
 
@@ -32,13 +32,14 @@ from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.errors import NotFit
 from polity_cli.roles.run import lifecycle
-from polity_cli.roles.run.holding.known_locks import lock_topics
+from polity_cli.roles.run.spec import BlockSpec, RunSpec
 from polity_cli.roles.run.waiting import eligibility, nesting
 from polity_cli.services.maintenance import node_checks
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.checkers.runs import Event, Span, spans
 from tests.proofs.simulation.runs import block
 from tests.proofs.simulation.runs.maintenance_plan import (
+    ENDLESS_S,
     LOCK,
     ROLL_CALL,
     SERVICE,
@@ -133,18 +134,9 @@ class Maintenance(Simulation):
                 patch.setattr(Session, method, self._watching_removals(getattr(Session, method)))
             patch.setattr(nesting, "os", _Os(self._variables))
             patch.setattr(block, "Run", self._run_of_block)
-            if self.script.has_lock_reports:
-                patch.setattr(Session, "ask_agents", self._ask_about_locks)
             for order in self.script.orders:
                 net.call_at(order.at_s, self._order, order)
             super().run()
-
-    def _ask_about_locks(self, nodes, topic, body, deadline):
-        from_s, until_s = self.script.silence
-        for node in nodes:
-            topics = lock_topics(self.environment.settings(node), node)
-            if topic in topics and not from_s <= self.environment.net.now_s < until_s:
-                yield node, topics[topic].answer(body)
 
     def _variables(self) -> dict[str, str]:
         step = self.steps.get(current().name)
@@ -152,12 +144,13 @@ class Maintenance(Simulation):
             return {}
         return {"POLITY_ROLE": step.start.role, "POLITY_TERM": str(step.start.term)}
 
-    def _run_of_block(self, *arguments) -> lifecycle.Run:
-        """Do what `Hold` does for a block inside a block."""
+    def _run_of_block(self, spec: RunSpec, *arguments) -> lifecycle.Run:
+        """Pass `service=True` for the service, and do what `Hold` does for a block inside a block."""
+        spec = spec._replace(work=BlockSpec(is_service=spec.role == SERVICE and not spec.is_job))
         step = self.steps.get(current().name)
         if step is not None and isinstance(step.outer, block.Block):
-            return lifecycle.Run(*arguments, is_nested=step.outer.may_work)
-        return lifecycle.Run(*arguments)
+            return lifecycle.Run(spec, *arguments, is_nested=step.outer.may_work)
+        return lifecycle.Run(spec, *arguments)
 
     def _note(self, event: Event) -> None:
         super()._note(event)
@@ -318,17 +311,30 @@ class Maintenance(Simulation):
             for removal in self.removals:
                 if (removal.role, removal.term) == (span.role, span.term) and span.ended > removal.at_s:
                     self._evaluate_removal(removal, span, commands)
+        self._evaluate_short_waits(commands)
 
-    def _has_waiter(self, span: Span, since_s: float) -> bool:
-        others = (call for call in self.calls if call.name != span.run and call.plan.role == span.role)
-        return any(call.plan.wait and self._lives[call.name][1] > since_s for call in others)
+    def _is_lock(self, span: Span) -> bool:
+        """One command that stands by makes the whole role a service."""
+        plans = [call.plan for call in self.calls if call.plan.role == LOCK and not call.plan.is_block]
+        is_service = any(it.wait and it.wait_for_s == inf and it.takes_over and not it.keep for it in plans)
+        return split_seat(span.role)[0] == LOCK and not is_service
+
+    def _evaluate_short_waits(self, commands: list[Span]) -> None:
+        pauses = [it for it in self.operators if (it.order.verb, it.order.target) == (Verb.PAUSE, LOCK)]
+        if not pauses or any(it.has_succeeded or (it.error and "resume" in it.error.hint) for it in pauses):
+            return
+        locks = [it for it in commands if split_seat(it.role)[0] == LOCK]
+        free_s = max(*(it.ended_s for it in pauses), *(it.ended for it in locks), 0.0)
+        for call in self.calls:
+            is_short = call.plan.role == LOCK and call.plan.wait_for_s < ENDLESS_S
+            if is_short and call.is_over and self._lives[call.name][0] > free_s:
+                raise Violation(f"P4: {call.name} has not got the free lock after a failed pause")
 
     def _evaluate_precedence(self, span: Span, commands: list[Span]) -> None:
         plan = self._call_named(span.run).plan
-        is_calm = self.script.has_lock_reports and not self.schedule.incidents
-        if not (is_calm and span.role == LOCK and plan.wait):
+        if self.schedule.incidents or not (self._is_lock(span) and plan.wait and plan.seats == 1):
             return
-        locks = [it for it in commands if it.role == LOCK and self._call_named(it.run).plan.wait_for_s < inf]
+        locks = [it for it in commands if it.role == LOCK]
         for pause in self.operators:
             queued_s = pause.began_s + _QUEUES_IN_S
             has_seen_lock = any(it.began < pause.began_s and queued_s < it.ended for it in locks)
@@ -341,12 +347,8 @@ class Maintenance(Simulation):
         by, is_drain = removal.by, removal.by.order.verb is Verb.DRAIN
         if span.slot:
             raise Violation(f"{'D3' if is_drain else 'P2'}: {by.name} has cut off {span.role} in {span}")
-        is_reported = self.script.has_lock_reports or by.order.node == span.node
-        if is_reported and span.role != SERVICE and self._call_named(span.run).plan.wait_for_s < inf:
+        if self._is_lock(span) and (span.began <= removal.tried_s or not self.schedule.incidents):
             raise Violation(f"K: {by.name} has interrupted the lock {span.role} in {span}")
-        is_alone = not self._has_waiter(span, removal.tried_s)
-        if not is_drain and span.role == LOCK and is_alone and not self.schedule.incidents:
-            raise Violation(f"P4: {by.name} has stopped a lock that has no waiter, in {span}")
         if not is_drain or span.began > removal.tried_s:
             return
         drained = {

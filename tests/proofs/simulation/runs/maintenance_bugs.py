@@ -6,26 +6,33 @@ They include all bugs of the drains' model (`tests/proofs/model/drains/`).
 from __future__ import annotations
 
 from math import inf
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import uses
 from polity_cli.core.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.operations import drains
 from polity_cli.core.operations.drains import DrainWatch
 from polity_cli.roles.run import lifecycle
-from polity_cli.roles.run.acquiring import local_lock, permission
+from polity_cli.roles.run.acquiring import permission
 from polity_cli.roles.run.handover import Wait
-from polity_cli.roles.run.holding import known_locks
 from polity_cli.roles.run.run_locks import has_runner
 from polity_cli.roles.run.stages import Permitted
 from polity_cli.roles.run.takeover import DeadRunDetector
 from polity_cli.roles.run.waiting import eligibility, nesting, queue
-from polity_cli.services.maintenance import admission, departures, evacuation, node_checks, pause, pause_place
+from polity_cli.services.maintenance import (
+    admission,
+    departures,
+    evacuation,
+    holders,
+    node_checks,
+    pause,
+    pause_place,
+)
 from polity_cli.services.maintenance.admission import DrainAdmission
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands
@@ -405,37 +412,40 @@ def a_pause_looks_like_a_run(patch: Patch) -> None:
 
 def contended_lock(order: Order, **fields) -> Script:
     """n0 holds a lock for 20 seconds, while n1 waits for it."""
-    script = script_of(lock("n0", 1.0, 20.0), lock("n1", 2.0, 1.0), order, has_lock_reports=True)
-    return script._replace(**fields)
+    return script_of(lock("n0", 1.0, 20.0, **fields), lock("n1", 2.0, 1.0), order)
 
 
-@bug("K", contended_lock(drain_of("n0", 4.0), has_lock_reports=False))
-def a_lock_does_not_record_that_it_is_one(patch: Patch) -> None:
-    patch.setattr(local_lock, "is_known_lock", lambda _: False)
+@bug("K", contended_lock(drain_of("n0", 4.0), wait=False, wait_for_s=inf))
+def a_drain_takes_a_lock_for_a_service(patch: Patch) -> None:
+    patch.setattr(evacuation, "kind_of_holder", lambda *_: uses.Kind.SERVICE)
 
 
-@bug("K", contended_lock(pause_of(LOCK, 4.0), silence=(0.0, 7.0)))
-def one_lost_answer_means_that_the_holder_is_no_lock(patch: Patch) -> None:
-    patch.setattr(known_locks, "Deadline", lambda _: SimpleNamespace(left_s=lambda: 0.0))
+@bug("K", contended_lock(pause_of(LOCK, 4.0), wait=False, wait_for_s=inf))
+def a_pause_takes_a_lock_for_a_service(patch: Patch) -> None:
+    patch.setattr(pause, "kind_of_holder", lambda *_: uses.Kind.SERVICE)
 
 
-@bug("K", contended_lock(drain_of("n0", 4.0, node="n2"), silence=(6.0, ENDLESS_S)))
-def a_lock_is_forgotten_when_its_agent_stops(patch: Patch) -> None:
-    shipped = known_locks.KnownLocks.must_wait
+@bug("K", contended_lock(pause_of(LOCK, 4.0), keep=True))
+def a_pause_takes_a_kept_lock_for_an_elected_role(patch: Patch) -> None:
+    patch.setattr(holders, "has_command", lambda *_: False)
 
-    def must_wait(self, *arguments) -> bool:
-        self._answers.clear()
-        return shipped(self, *arguments)
 
-    patch.setattr(known_locks.KnownLocks, "must_wait", must_wait)
+@bug(
+    "K",
+    script_of(
+        lock("n0", 1.0, 1.0),
+        lock("n1", 4.0, 10.0, keep=True, stalls=(Stall("elect", 2.0, is_after=True),)),
+        pause_of(LOCK, 5.0, stalls=(Stall("transfer", 3.0),)),
+    ),
+)
+def a_pause_does_not_wait_for_the_first_lease_of_a_kept_lock(patch: Patch) -> None:
+    patch.setattr(holders, "_FIRST_LEASE_S", 1e-9)
 
 
 def busy_lock(*orders: Order, agents: bool = True, **fields) -> Script:
     """Two nodes take turns with a lock. The first call outlasts a place that is not renewed."""
     workers = (lock(node, 2.0, 3.0, repeats=9, rest_s=0.0, **fields) for node in ("n0", "n1"))
-    return script_of(
-        lock("n0", 1.0, 25.0, **fields), *workers, *orders, agents=agents, has_lock_reports=True, span_s=45.0
-    )
+    return script_of(lock("n0", 1.0, 25.0, **fields), *workers, *orders, agents=agents, span_s=45.0)
 
 
 _BUSY_LOCK = busy_lock(pause_of(LOCK, 4.0, limit_s=40.0, stalls=(Stall("elect", 0.3),)))
@@ -451,13 +461,37 @@ def a_pause_does_not_renew_its_place(patch: Patch) -> None:
     patch.setattr(pause_place, "_RENEW_EVERY_S", 600.0)
 
 
-def plain_lock_after_a_known_one() -> Script:
-    """A command that does not wait gets the lock before a slow pause, whose place is still in the queue."""
-    plain = lock("n1", 6.5, 10.0, wait=False, wait_for_s=inf)
-    slow_pause = pause_of(LOCK, 3.0, limit_s=30.0, stalls=(Stall("elect", 2.0),))
-    return script_of(lock("n0", 1.0, 5.0), plain, slow_pause, has_lock_reports=True)
+def second_seat_is_busy(*steps: RunPlan | Order | Incident) -> Script:
+    """A lock has two seats. The first is free after 3 seconds, and the second after 20."""
+    return script_of(lock("n0", 1.0, 2.0, seats=2), lock("n1", 2.0, 18.0, seats=2), *steps)
 
 
-@bug("P4", plain_lock_after_a_known_one())
-def the_place_of_a_pause_counts_as_a_standby(patch: Patch) -> None:
-    patch.setattr(pause_place, "PAUSED", "n2")
+@bug("P4", second_seat_is_busy(pause_of(LOCK, 5.0, limit_s=5.0), lock("n0", 25.0, 1.0, wait_for_s=5.0)))
+def a_failed_pause_keeps_the_first_seat(patch: Patch) -> None:
+    def forget(self: Pause, client) -> None:
+        self._may_be_paused = False
+
+    patch.setattr(Pause, "_undo", forget)
+
+
+@bug(
+    "P1",
+    second_seat_is_busy(
+        pause_of(LOCK, 5.0, limit_s=3.0, stalls=(Stall("recall", 12.0),)),
+        pause_of(LOCK, 10.0, node="n0", force=True),
+        lock("n0", 12.0, 1.0),
+    ),
+)
+def a_failed_pause_undoes_a_successful_one(patch: Patch) -> None:
+    patch.setattr(Pause, "_adopt_first_seat", lambda *_: None)
+
+
+def short_wait_after_a_killed_pause(wait_s: float = 0.5, **fields) -> Script:
+    waiter = lock("n1", 8.0, 1.0, wait_for_s=wait_s, **fields)
+    return script_of(lock("n0", 1.0, 6.0), pause_of(LOCK, 3.0), Incident(6.0, "n2", Kind.CRASH), waiter)
+
+
+@bug("P4", short_wait_after_a_killed_pause())
+def a_waiter_gives_up_behind_a_killed_pause(patch: Patch) -> None:
+    shipped = queue.QueueView.position
+    patch.setattr(queue.QueueView, "position", lambda *given, **_: shipped(*given, counts_pauses=True))

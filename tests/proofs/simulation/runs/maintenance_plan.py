@@ -68,9 +68,6 @@ class Script(NamedTuple):
     unfit: tuple[tuple[str, float], ...] = ()
     span_s: float = SPAN_S
     nests: tuple[Nest, ...] = ()
-    has_lock_reports: bool = False
-    """Whether the agents answer questions about locks, except between the two times of `silence`."""
-    silence: tuple[float, float] = (inf, inf)
 
 
 def service(node: str, at_s: float = 1.0, **fields: Any) -> RunPlan:
@@ -84,7 +81,7 @@ def job(node: str, at_s: float, seconds: float, slot: str = "slot-0", **fields: 
 
 
 def lock(node: str, at_s: float, seconds: float, **fields: Any) -> RunPlan:
-    """A run with a timeout, which is therefore known to be a lock."""
+    """A run that waits for its role with a timeout, and is therefore no service."""
     return step(node, at_s, seconds, role=LOCK)._replace(**fields)
 
 

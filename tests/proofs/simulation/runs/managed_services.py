@@ -25,6 +25,7 @@ from random import Random
 from signal import SIGKILL, SIGTERM
 from typing import NamedTuple
 
+from polity_cli.core.client.client import Client
 from polity_cli.core.consensus.history import ELECTED_BY_AGENT
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.membership import rescue
@@ -45,7 +46,7 @@ from tests.proofs.simulation.runs.managed.machine import Machine
 from tests.proofs.simulation.runs.managed.units import Habits
 from tests.proofs.simulation.runs.operators import Operator
 from tests.proofs.simulation.runs.plan import Incident, Kind, Schedule
-from tests.proofs.simulation.runs.process import Process
+from tests.proofs.simulation.runs.process import Process, current
 from tests.proofs.simulation.runs.reporting import Reporting
 from tests.proofs.simulation.runs.schedule import Simulation, simulate
 from tests.proofs.simulator.voter_lists import ROLE
@@ -332,7 +333,8 @@ class ServiceSimulation(Simulation):
         self._commands.append(self._helpers[-1])
 
     def _pause(self, retry_loop):
-        Pause(ROLE, 1, "", force=False).run(retry_loop)
+        with Client(self.environment.settings(current().node)) as client:
+            Pause(ROLE, 1, "", force=False).run(retry_loop, client)
         self._stays_paused = not self._resumes
 
     def _resume(self, retry_loop):

@@ -14,13 +14,21 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.proofs.simulation.runs.call import Stalls
 from tests.proofs.simulation.runs.maintenance_plan import Order, Verb
-from tests.proofs.simulation.runs.process import Process
+from tests.proofs.simulation.runs.process import Process, current
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from polity_cli.core.consensus.voter_list import VoterList
     from tests.proofs.simulation.runs.environment import Environment
+
+
+class _MortalClient(Client):
+    """Opens no session once its process is killed, so that a killed pause cannot clean up."""
+
+    def session(self, *arguments, **options):
+        current().check_alive()
+        return super().session(*arguments, **options)
 
 
 class Operator:
@@ -47,7 +55,7 @@ class Operator:
     def _work(self) -> None:
         self._environment.say("begins" + " with --force" * self.order.force)
         try:
-            with Client(self._environment.settings(self.order.node)) as client:
+            with _MortalClient(self._environment.settings(self.order.node)) as client:
                 self._carry_out(client)
         except PolityError as error:
             self.error = error

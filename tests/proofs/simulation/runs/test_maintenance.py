@@ -22,7 +22,8 @@ from tests.proofs.simulation.runs.maintenance_bugs import (
     is_found,
     nested,
     pause_of,
-    plain_lock_after_a_known_one,
+    second_seat_is_busy,
+    short_wait_after_a_killed_pause,
 )
 from tests.proofs.simulation.runs.maintenance_plan import (
     ENDLESS_S,
@@ -215,26 +216,35 @@ def test_a_drain_waits_for_the_command_if_its_recall_takes_effect_late() -> None
     "order", [drain_of("n0", 4.0, node="n2"), pause_of(LOCK, 4.0)], ids=["drain", "pause"]
 )
 @pytest.mark.parametrize(
-    ("options", "is_reported", "finishes", "succeeds"),
-    [
-        ({"limit_s": 40.0}, True, True, True),
-        ({"limit_s": 10.0}, True, True, False),
-        ({"force": True}, True, False, True),
-        ({}, False, False, True),
-    ],
-    ids=["waits", "timeout", "force", "older-agent"],
+    ("options", "finishes", "succeeds"),
+    [({"limit_s": 40.0}, True, True), ({"limit_s": 10.0}, True, False), ({"force": True}, False, True)],
+    ids=["waits", "timeout", "force"],
 )
-def test_a_known_lock_is_treated_like_a_job(order, options, is_reported, finishes, succeeds) -> None:
-    simulation = simulate(contended_lock(order._replace(**options), has_lock_reports=is_reported))
+@pytest.mark.parametrize(
+    "fields",
+    [{}, {"wait": False}, {"takes_over": False}, {"is_block": True}],
+    ids=["wait-for", "plain", "wait", "hold"],
+)
+def test_a_lock_is_treated_like_a_job(order, options, finishes, succeeds, fields) -> None:
+    fields = fields and {"wait_for_s": inf, **fields}
+    simulation = simulate(contended_lock(order._replace(**options), **fields))
     first = spans(simulation.events)[0]
     assert (first.ended - first.began > 19.9) == finishes
     assert simulation.operators[0].has_succeeded == succeeds
 
 
+@both_ways
+def test_a_pause_waits_for_the_command_of_a_kept_lock_but_not_for_its_release(agents: bool) -> None:
+    runs = lock("n0", 1.0, 20.0, keep=True), lock("n1", 2.0, 1.0)
+    simulation = simulate(script_of(*runs, pause_of(LOCK, 4.0, limit_s=40.0), agents=agents))
+    first = spans(simulation.events)[0]
+    assert first.began + 19.9 < first.ended < simulation.successes(Verb.PAUSE)[0].ended_s < first.ended + 6.0
+
+
 @pytest.mark.parametrize("order", [drain_of("n0", 8.0), pause_of(SERVICE, 8.0)], ids=["drain", "pause"])
 def test_a_timeout_does_not_turn_a_recorded_service_into_a_lock(order) -> None:
     runs = service("n2", seconds=1.0, repeats=0), lock("n0", 4.0, inf, role=SERVICE), service("n1", 6.0)
-    simulation = simulate(script_of(*runs, order, has_lock_reports=True))
+    simulation = simulate(script_of(*runs, order))
     assert spans(simulation.events)[1].node == "n0"
     assert simulation.operators[0].has_succeeded
 
@@ -242,14 +252,14 @@ def test_a_timeout_does_not_turn_a_recorded_service_into_a_lock(order) -> None:
 @pytest.mark.parametrize(
     "order", [drain_of("n0", 4.0, node="n2"), pause_of(LOCK, 4.0)], ids=["drain", "pause"]
 )
-def test_a_known_lock_is_not_awaited_after_its_node_has_crashed(order) -> None:
+def test_a_lock_is_not_awaited_after_its_node_has_crashed(order) -> None:
     steps = lock("n0", 1.0, inf), Incident(6.0, "n0", Kind.CRASH), order._replace(limit_s=30.0)
-    assert simulate(script_of(*steps, has_lock_reports=True)).operators[0].has_succeeded
+    assert simulate(script_of(*steps)).operators[0].has_succeeded
 
 
 @both_ways
 @both_kinds
-def test_a_pause_goes_before_the_waiters_of_a_known_lock(agents: bool, is_block: bool) -> None:
+def test_a_pause_goes_before_the_waiters_of_a_lock(agents: bool, is_block: bool) -> None:
     pause = pause_of(LOCK, 4.0, limit_s=40.0, stalls=(Stall("elect", 0.3),))
     simulation = simulate(busy_lock(pause, agents=agents, is_block=is_block))
     assert sum(it.began < simulation.successes(Verb.PAUSE)[0].ended_s for it in spans(simulation.events)) == 1
@@ -269,8 +279,36 @@ def test_the_waiters_continue_after_a_failed_pause(is_killed: bool, delay_s: flo
     assert second.began - first.ended < delay_s
 
 
-def test_the_place_of_a_pause_stops_no_plain_lock() -> None:
-    simulation = simulate(plain_lock_after_a_known_one())
-    plain = spans(simulation.events)[1]
-    assert plain.node == "n1"
-    assert plain.began + 9.9 < plain.ended < simulation.successes(Verb.PAUSE)[0].ended_s
+@both_kinds
+@pytest.mark.parametrize("wait_s", [0.05, 1.0, 5.0])
+def test_a_short_wait_gets_a_free_lock_after_a_killed_pause(wait_s: float, is_block: bool) -> None:
+    simulation = simulate(short_wait_after_a_killed_pause(wait_s, is_block=is_block))
+    assert [it.node for it in spans(simulation.events) if it.role == LOCK] == ["n0", "n1"]
+
+
+@both_ways
+@pytest.mark.parametrize("limits_s", [(8.0,), (6.0, 9.0), (9.0, 4.0)])
+def test_pauses_that_time_out_leave_no_seat_paused(limits_s: tuple[float, ...], agents: bool) -> None:
+    pauses = (pause_of(LOCK, 6.0 + number, limit_s=limit_s) for number, limit_s in enumerate(limits_s))
+    script = second_seat_is_busy(*pauses, lock("n0", 8.0, 1.0, seats=2))
+    simulation = simulate(script._replace(schedule=script.schedule._replace(has_direct_way=agents)))
+    last = max(simulation.operators[: len(limits_s)], key=lambda it: it.ended_s)
+    assert isinstance(last.error, StillWorking)
+    assert "resume" not in last.error.hint
+    assert any(it.role == LOCK and 8.0 < it.began < 20.0 for it in spans(simulation.events))
+
+
+def test_two_pauses_that_wait_for_the_same_seat_both_succeed() -> None:
+    pauses = (pause_of(LOCK, 5.0, node=node, limit_s=40.0) for node in ("n0", "n2"))
+    assert len(simulate(second_seat_is_busy(*pauses)).successes(Verb.PAUSE)) == 2
+
+
+def test_a_failed_pause_that_has_taken_a_kept_seat_stays_and_names_resume() -> None:
+    runs = lock("n0", 1.0, 2.0, seats=2, keep=True), lock("n1", 2.0, 18.0, seats=2)
+    simulation = simulate(script_of(*runs, pause_of(LOCK, 5.0, limit_s=5.0)))
+    assert simulation.operators[0].error.hint.endswith("lock stays paused until you run `polity resume lock`")
+
+
+def test_a_pause_that_times_out_while_a_service_stops_stays_and_names_resume() -> None:
+    simulation = simulate(script_of(service("n0", obeys_s=10.0), pause_of(SERVICE, 3.0, limit_s=0.5)))
+    assert f"stays paused until you run `polity resume {SERVICE}`" in simulation.operators[0].error.hint
