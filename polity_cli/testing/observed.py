@@ -19,6 +19,7 @@ from polity_cli.core.consensus.uses import next_slot
 from polity_cli.core.consensus.voter_list import Enrolled
 from polity_cli.core.transport.questions import Body
 from polity_cli.core.wire.report import STEADY_S, NodeReport, Phase, WorkReport
+from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
@@ -48,19 +49,23 @@ class ObservingSession(FakeSession):
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
         """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
-        leases = _running_leases(self._blocks)
+        with self._blocks.voters.lock:
+            working = [(run.node, run.held) for run in self._blocks.working if run.held is not None]
         for node in nodes:
-            work = tuple(
-                WorkReport(lease.role, phase=Phase.UP, phase_s=STEADY_S, seat=lease.role, term=lease.term)
-                for lease in leases
-                if lease.node == node
-            )
+            work = tuple(_report_of(held) for holder, held in working if holder == node)
             waits = tuple(
                 WorkReport(run.role, phase=Phase.STANDBY, seats=run.seats)
                 for run in list(self._blocks.waiting)
                 if run.node == node
             )
             yield node, NodeReport(clock_at=time(), work=work + waits).data()
+
+
+def _report_of(held: HeldRole) -> WorkReport:
+    seat = held.spec.role
+    return WorkReport(
+        seat, kind=held.spec.kind, phase=Phase.UP, phase_s=STEADY_S, seat=seat, term=held.tenure.term
+    )
 
 
 class _FakeLeases(Leases):

@@ -204,6 +204,7 @@ def test_a_drain_moves_a_service_to_its_standby(nodes):
     assert [it.name for it in n1.status().drained] == ["n1"]
     assert (n1.undrain(), n1.undrain()) == (True, False)
     n1.hold("r").acquire().release()
+    n1.forget("q").result()
 
 
 def test_a_drain_lets_a_decorated_function_finish(nodes):

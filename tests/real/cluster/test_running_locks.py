@@ -144,13 +144,14 @@ def test_a_pause_gets_its_turn_between_workers_that_never_rest(polities, role):
 @pytest.mark.parametrize("old", ["holder", "command", "drain"])
 def test_a_drain_lets_a_plain_lock_finish_in_a_cluster_that_is_half_upgraded(cluster, tmp_path, old):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
+    release = exported(LATEST, tmp_path)
     if old != "drain":
-        use(n1, exported(LATEST, tmp_path))
+        use(n1, release)
     if old == "holder":
         n1.kill_voter()
         n1.start_voter()
     else:
-        use(n3, exported(LATEST, tmp_path))
+        use(n3, release)
     with Workload(tmp_path, n2) as work:
         task = work.job(n1, "reindex")
         work.stand_by(n2, "reindex", "--wait-for", "600")
