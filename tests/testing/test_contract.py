@@ -4,6 +4,7 @@ import asyncio
 import inspect
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 
@@ -159,6 +160,17 @@ def test_a_pause_waits_for_a_hold_or_stops_it_and_keeps_others_out(nodes):
     assert [it[:2] for it in polity.status().paused] == [("p", "repairs")]
     assert (polity.query_role("p"), polity.resume("p"), polity.resume("p")) == (None, True, False)
     polity.hold("p").acquire().release()
+
+
+def test_a_pause_that_is_interrupted_leaves_no_seat_paused(nodes):
+    n1, n2 = nodes.connect(), nodes.connect("n2")
+    first = n1.hold("encode", max=2).acquire()
+    with n2.hold("encode", max=2):
+        first.release()
+        n1.log = Mock(info=Mock(side_effect=KeyboardInterrupt))  # it logs why the pause waits
+        with pytest.raises(KeyboardInterrupt):
+            n1.pause("encode")
+        assert [entry.holder for entry in n2.query_log("encode", limit=2)] == [None, "(paused)"]
 
 
 def test_a_transfer_to_a_node_without_a_standby_is_refused_unless_forced(nodes, caplog):

@@ -106,9 +106,9 @@ def test_a_hold_killed_while_waiting_for_its_predecessor_releases_nothing(nodes,
 
 
 @pytest.mark.slow
-def test_a_pause_waits_for_another_users_hold_with_a_timeout(nodes, block, tmp_path):
+def test_a_pause_waits_for_another_users_hold(nodes, block, tmp_path):
     role = tmp_path.name
-    assert works(block(nodes[0], "nobody", BLOCK.replace("lease_s=", "wait=60, lease_s=")))
+    assert works(block(nodes[0], "nobody"))
     block(nodes[1], "nobody")
     wait_for(lambda: "n2" in waiting(nodes[2], role), TIMEOUT_S, "n2 to wait")
     assert (

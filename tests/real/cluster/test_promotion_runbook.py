@@ -1,6 +1,7 @@
 """Runs the script in the section "In a runbook" of the elections guide on real agents."""
 
 import os
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -9,12 +10,14 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, configured, told
+from tests.support.needs import demand
 from tests.support.pages import blocks
 
 pytestmark = pytest.mark.slow
 
 
 def test_the_runbook_fails_without_a_live_primary_and_never_takes_over(cluster, tmp_path):
+    demand(None if shutil.which("jq") else "jq is not installed")
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     (runbook,) = (block for block in blocks("guides/elections", "sh") if "Not promoting" in block)
     (tmp_path / "bin").mkdir()

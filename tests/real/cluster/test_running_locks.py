@@ -12,10 +12,10 @@ from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.operations.waiters import queue_of
 from polity_cli.devcluster import wait_for
 from polity_cli.system.clock import Deadline
+from tests.real.cluster.holds import connect, waiting
 from tests.real.cluster.holds import nodes as nodes
 from tests.real.cluster.holds import polities as polities
 from tests.real.cluster.holds import role as role
-from tests.real.cluster.holds import waiting
 from tests.real.cluster.maintenance import WAIT_LIMIT_S, Workload, await_message, configured, told
 from tests.real.cluster.runs import end, running
 from tests.support.releases import LATEST, exported, use
@@ -75,12 +75,17 @@ def test_a_failed_pause_leaves_no_seat_paused(nodes, polities, role, stop):
         polities[0].hold(role, max=2, wait=False).acquire().release()
 
 
-def test_a_short_wait_gets_the_free_lock_after_a_killed_pause(nodes, polities, role):
-    with polities[0].hold(role), nodes["n3"].popen("pause", role) as pause:
-        wait_for(lambda: queued(polities[1], role) == [PAUSED], WAIT_LIMIT_S, "the place")
-        pause.kill()
-    polities[1].hold(role, wait=0.5).acquire().release()
-    assert nodes["n2"].polity("run", role, "--wait-for", "1", "--", "true").returncode == 0
+@pytest.mark.parametrize("is_old", [False, True], ids=["current", "latest-release"])
+def test_a_short_wait_gets_the_free_lock_after_a_killed_pause(cluster, tmp_path, is_old):
+    n1, n2, n3 = configured(cluster, tmp_path).nodes
+    if is_old:
+        use(n3, exported(LATEST, tmp_path))
+    with connect(n1) as polity:
+        with polity.hold("invoices"), n3.popen("pause", "invoices") as pause:
+            wait_for(lambda: queued(polity, "invoices") == [PAUSED], WAIT_LIMIT_S, "the place")
+            pause.kill()
+        polity.hold("invoices", wait=0.5).acquire().release()
+    assert n2.polity("run", "invoices", "--wait-for", "1", "--", "true").returncode == 0
 
 
 def test_a_pause_does_not_interrupt_a_decorated_function(nodes, polities, role):
