@@ -132,7 +132,7 @@ class Pause:
 
     def _hint_after(self, error: PolityError) -> str:
         """Return the error's hint, followed by what the failed pause has left behind."""
-        hint = "run the command again to pause it" if isinstance(error, ElectionAborted) else error.hint
+        hint = f"try again to pause {self.role}" if isinstance(error, ElectionAborted) else error.hint
         if not self._may_be_paused:
             return hint
         state = "stays paused" if self.role in self.paused else "may stay paused"
@@ -271,7 +271,7 @@ class Pause:
         tenure = tenure_or_raise(session, Purpose.TRANSFER, seat, outcome)
         if outcome.verdict is not Verdict.TRANSFERRED and tenure.is_paused:
             # Another pause came first. The next attempt has to treat the seat as that pause's.
-            return Obstacle(f"{seat} is being paused by another command", hint=WAIT_LONGER)
+            return Obstacle(f"{seat} is being paused by someone else", hint=WAIT_LONGER)
         return self._note_result(seat, tenure)
 
     def _note_result(self, seat: str, tenure: Tenure) -> Obstacle | None:
