@@ -37,9 +37,9 @@ def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> 
     A service is stopped on every node that runs it, and its standbys keep waiting. A running job or lock is
     allowed to finish. The pause goes before the lock's waiters, and later scheduled runs are skipped.
 
-    The command exits with status 0 when nothing is running for ROLE and nothing can start. If it fails while
-    it waits for a job or lock, it is undone. If ROLE stays paused, the error says so. You need --max only if
-    ROLE is run by an earlier version of polity.
+    The command exits with status 0 when nothing is running for ROLE and nothing can start. It pauses all
+    seats of ROLE, even without --max. If it fails while it waits for a job or lock, it is undone. If ROLE
+    stays paused, the error says so.
     """
     operation = Pause(role, seats, reason, force=force)
     with open_invocation("pause", options) as invocation:
