@@ -38,7 +38,6 @@ ONLY_COMMANDS = {
     "core/config/settings.py:namespace_option": "part of an operator's command",
     "services/maintenance/pin_cases.py": "the library cannot pin",
     "monitoring/status/supervisor_problems.py:_down_under_pin": "the option of an operator's pin",
-    "monitoring/status/service_hints.py:for_crashes": "part of an operator's command",
     "roles/run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
     "roles/run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",
     "roles/run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
