@@ -19,8 +19,7 @@ from polity_cli.core.consensus.uses import next_slot
 from polity_cli.core.consensus.voter_list import Enrolled
 from polity_cli.core.transport.questions import Body
 from polity_cli.core.wire.report import STEADY_S, NodeReport, Phase, WorkReport
-from polity_cli.roles.run.holding.known_locks import LOCK_TOPIC
-from polity_cli.roles.run.use import is_known_lock
+from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.system.clock import Deadline, time
 from polity_cli.system.stop import Stop
 from polity_cli.testing.blocks import Blocks
@@ -49,31 +48,24 @@ class ObservingSession(FakeSession):
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
-        if topic == LOCK_TOPIC:
-            return self._answers_about_lock(nodes, body["role"], body["term"])
-        return self._reports(nodes)
-
-    def _answers_about_lock(self, nodes: Collection[str], seat: str, term: int) -> Iterator[tuple[str, Body]]:
-        holds = [run.held for run in self._blocks.working_on(seat)]
-        must_finish = any(held and held.tenure.term == term and is_known_lock(held.spec) for held in holds)
-        for node in nodes:
-            yield node, {"must_finish": must_finish}
-
-    def _reports(self, nodes: Collection[str]) -> Iterator[tuple[str, Body]]:
         """Yield each node's report. A block in memory counts as stable as soon as it holds its role."""
-        leases = _running_leases(self._blocks)
+        with self._blocks.voters.lock:
+            working = [(run.node, run.held) for run in self._blocks.working if run.held is not None]
         for node in nodes:
-            work = tuple(
-                WorkReport(lease.role, phase=Phase.UP, phase_s=STEADY_S, seat=lease.role, term=lease.term)
-                for lease in leases
-                if lease.node == node
-            )
+            work = tuple(_report_of(held) for holder, held in working if holder == node)
             waits = tuple(
                 WorkReport(run.role, phase=Phase.STANDBY, seats=run.seats)
                 for run in list(self._blocks.waiting)
                 if run.node == node
             )
             yield node, NodeReport(clock_at=time(), work=work + waits).data()
+
+
+def _report_of(held: HeldRole) -> WorkReport:
+    seat = held.spec.role
+    return WorkReport(
+        seat, kind=held.spec.kind, phase=Phase.UP, phase_s=STEADY_S, seat=seat, term=held.tenure.term
+    )
 
 
 class _FakeLeases(Leases):
