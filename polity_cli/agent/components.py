@@ -23,6 +23,7 @@ from polity_cli.monitoring.reports.affiliation import AffiliationReporter
 from polity_cli.monitoring.reports.inspector import Inspector
 from polity_cli.monitoring.reports.store import ReportStore
 from polity_cli.roles.failover.service import FailoverService
+from polity_cli.roles.run.halts import halt_topics
 from polity_cli.roles.run.holding.known_locks import lock_topics
 from polity_cli.roles.run.lender import RunFileService
 from polity_cli.roles.run.releasing.abandoned_roles import keep_releasing
@@ -126,6 +127,7 @@ class Components:
         self._node = node
         self._node_topics.update(lock_topics(self._settings, node))
         self._restart_notifier(self._settings, node)
+        self._node_topics.update(halt_topics(self._settings, node))
         start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)
 
     def reload(self, old: Settings) -> str:

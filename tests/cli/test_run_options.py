@@ -23,15 +23,36 @@ def job_of(monkeypatch):
 @pytest.mark.parametrize(
     ("words", "takes_over"),
     [
-        ("--wait", False),
+        ("", True),
+        ("--wait", True),
+        ("--no-take-over", False),
         ("--take-over", True),
         ("--lease 3", True),
         ("--slot-id 7", True),
         ("--slot-id 7 --no-take-over", False),
     ],
 )
-def test_failover_is_the_default_with_a_lease_or_a_slot(job_of, words, takes_over):
+def test_failover_is_the_default(job_of, words, takes_over):
     assert job_of(words).takes_over is takes_over
+
+
+@pytest.mark.parametrize(
+    ("words", "kind", "linger_s"),
+    [
+        ("", "lock", 30),
+        ("--wait", "lock", 30),
+        ("--wait --linger 5", "lock", 5),
+        ("--wait --leave-running", "lock", 0),
+        ("--wait --lease 3 --no-take-over", "lock", 30),
+        ("--wait --take-over --keep-on-failure", "lock", 30),
+        ("--wait --take-over", "service", 0),
+        ("--wait --lease 3", "service", 0),
+        ("--slot-id 7", "job", 30),
+    ],
+)
+def test_only_a_run_that_asks_for_failover_is_a_service_and_does_not_linger(job_of, words, kind, linger_s):
+    spec = job_of(words)
+    assert (spec.kind, spec.command.linger_s) == (kind, linger_s)
 
 
 @pytest.mark.parametrize("words", ["--wait --max 3", "--wait-for 1h --take-over", "--lease 20"])
@@ -72,6 +93,7 @@ def test_limits_and_signals_are_accepted_in_common_notations(job_of):
         ("--leave-running --wait --take-over --max 2", "would start on every node"),
         ("--keep-on-failure --keep", "--keep and --keep-on-failure cannot be used together"),
         ("--keep-on-failure --slot-id 7", "--slot-id and --keep-on-failure cannot be used together"),
+        ("--wait --lease 3 --linger 5", "--linger cannot be used for a service"),
         ("--wait-for 0", "above 0"),
         ("--stop-signal HALT", "is not a signal"),
         ("--stop-signal STOP", "does not terminate a command"),

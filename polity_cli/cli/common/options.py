@@ -32,6 +32,7 @@ EXIT_CODES = {
     "or run the command again",
     7: "the Serf agent cannot be reached, or refuses the connection",
     8: "this node or the list of voters has a problem: see `polity doctor`",
+    121: "the command exited with status 0, but polity had to stop its unfinished background processes",
     122: "the role was lost, so the command was stopped",
     123: "the command failed its health checks, and was stopped",
     124: "the command reached --max-runtime, and was stopped",

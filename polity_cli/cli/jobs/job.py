@@ -144,7 +144,7 @@ def logs(role: str, count: int | None, options: Options) -> int:
 @job.command(
     cls=Command,
     short_help="Start a job now, on this node.",
-    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    exits=(2, 3, 5, 6, 7, 8, 121, 122, 123, 124, 125, 126, 127, 130),
     meanings={
         3: (
             "nothing was started: the job is already running or is paused, this node is drained or not "

@@ -43,9 +43,9 @@ def screen(view: StatusView, *, shows_all: bool) -> list[str]:
 
 
 def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
-    services = [_with_suspension(_service_row(service), work) for service in work.services]
-    jobs = [_with_suspension(_job_row(job), work) for job in work.jobs]
-    others = [_with_suspension(_service_row(role), work) for role in work.held]
+    services = [_with_command_state(_service_row(service), work) for service in work.services]
+    jobs = [_with_command_state(_job_row(job), work) for job in work.jobs]
+    others = [_with_command_state(_service_row(role), work) for role in work.held]
     has_only_roles = not services and not jobs
     title = "ROLE" if has_only_roles else "OTHER ROLE"
     parts = [
@@ -61,11 +61,12 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
     return parts
 
 
-def _with_suspension(row: _Row, work: Work) -> _Row:
-    """Show a suspended command in the state column. In JSON, `state` keeps the values that scripts know."""
+def _with_command_state(row: _Row, work: Work) -> _Row:
+    """Show a suspension or a halt as the state. In JSON, `state` keeps the values that scripts know."""
     role, _, *rest = row
-    if any((problem.kind, problem.role) == (ProblemKind.SUSPENDED, role) for problem in work.problems):
-        return (role, ProblemKind.SUSPENDED, *rest)
+    for problem in work.problems:
+        if problem.role == role and problem.kind in (ProblemKind.SUSPENDED, ProblemKind.HALTED):
+            return (role, problem.kind, *rest)
     return row
 
 

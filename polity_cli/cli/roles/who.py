@@ -4,7 +4,7 @@
 """
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import click
@@ -43,6 +43,7 @@ _UNKNOWN = {
     "slot": None,
     "is_paused": None,
     "holder_status": None,
+    "halt": None,
     "waiting": None,
 }
 
@@ -138,6 +139,9 @@ def _answer_for_seats(
     if not quiet:
         answer = _with_standbys(answer, waiting, separator="\n")
         answer = _with_holder_notes(answer, *notes)
+        if not cached:
+            tenures = {seat.role: seat.tenure for seat in seating.held}
+            answer = _with_halts(answer, invocation.session, tenures)
     return answer._replace(note="\n".join(filter(None, (answer.note, seating.note_on_others()))))
 
 
@@ -222,6 +226,7 @@ def _ask_quorum(invocation: Invocation, role: str, quiet: bool) -> Answer:
     if quiet:
         return answer
     answer = _with_holder_notes(answer, holder_note(session, role, tenure))
+    answer = _with_halts(answer, session, {role: tenure})
     block = note_on_block(session, role, tenure.holder, invocation.deadline)
     return answer._replace(note="\n".join(filter(None, (answer.note, block))))
 
@@ -264,6 +269,19 @@ def _with_holder_notes(answer: Answer, *notes: str) -> Answer:
     return answer._replace(text="\n  ".join([answer.text, *(printable(note) for note in notes if note)]))
 
 
+def _with_halts(answer: Answer, session: Session, tenures: Mapping[str, Tenure]) -> Answer:
+    """Add a note for each seat that its holder keeps after a failure."""
+    from polity_cli.roles.run import halts  # noqa: PLC0415 - `who -q` must start quickly
+
+    found = halts.ask_for_halts(session, tenures)
+    notes = [
+        printable(f"{halts.describe_halt(halt, tenures[seat])}; {halts.halt_hint(halt, tenures[seat])}")
+        for seat, halt in found.items()
+    ]
+    data = {**answer.data, "halt": next((halt.why for halt in found.values()), None)}
+    return answer._replace(data=data, note="\n".join(filter(None, (answer.note, *notes))))
+
+
 def _is_on_terminal() -> bool:
     return sys.stdout is not None and sys.stdout.isatty()
 
@@ -278,6 +296,7 @@ def _describe(role: str, tenure: Tenure, members: Sequence[Node], *, quiet: bool
         "slot": tenure.slot or None,
         "is_paused": tenure.is_paused,
         "holder_status": holder_status(tenure, members),
+        "halt": None,
     }
     if tenure.is_paused:  # a script must not mistake the pause marker for a node name
         error = RoleUnfilled(f"{sentence(role, tenure)}{caveat}", hint=paused(role, tenure).hint)

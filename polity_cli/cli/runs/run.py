@@ -131,7 +131,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.command(
     cls=LockCommand,
     short_help="Run a command on only one node at a time.",
-    exits=(2, 3, 5, 6, 7, 8, 122, 123, 124, 125, 126, 127, 130),
+    exits=(2, 3, 5, 6, 7, 8, 121, 122, 123, 124, 125, 126, 127, 130),
     meanings={
         0: "CMD succeeded. If CMD fails, polity exits with CMD's code",
         3: (
@@ -147,7 +147,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.option(
     "--keep-on-failure",
     is_flag=True,
-    help="Like --keep, but release ROLE if CMD exits by itself with status 0.",
+    help="Release ROLE only if CMD exits by itself with status 0. Keep it after any other ending, even a "
+    "crash of this node.",
 )
 @max_option
 @click.option(
@@ -224,7 +225,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.option(
     "--take-over/--no-take-over",
     default=None,
-    help="Take ROLE over from a holder whose lease has expired [default: on with --lease or a slot].",
+    help="Take ROLE over from a holder whose lease has expired. If someone should inspect an interrupted "
+    "task first, add --no-take-over to every command for ROLE [default: on].",
 )
 @click.option(
     "--stop-signal",
@@ -250,8 +252,9 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     metavar="DURATION",
     default=int(LINGER_S),
     show_default=True,
-    help="With a slot: how long background processes may keep running after CMD exits. If polity has to "
-    "stop them, `polity status` shows a warning. With 0, they are stopped immediately, without a warning.",
+    help="How long background processes may keep running after CMD exits. If polity has to stop one that is "
+    "not a daemon, it exits with status 121 instead of 0. With 0, they are stopped immediately, and the "
+    "status is unchanged. Not for services.",
 )
 @click.option(
     "--leave-running",
@@ -322,10 +325,11 @@ def run(
         keep_option = _keep_option(holding)
         slot = _slot(slots.line, slots.slot_id, keep_option)
         health_check = health_of(*health)
-        linger_s = _linger_s(process, slot)
         spec = RunSpec(
             role,
-            CommandSpec(argv, options.location.args(), process.stop_signal, linger_s, process.leave_running),
+            CommandSpec(
+                argv, options.location.args(), process.stop_signal, leaves_running=process.leave_running
+            ),
             bounds,
             slot,
             reason=holding.reason,
@@ -334,11 +338,13 @@ def run(
             keep=keep_option is not None,
             releases_on_success=holding.keep_on_failure,
             wait_for_s=holding.wait_for or inf,
-            takes_over=bool(slot or timing.lease) if holding.take_over is None else holding.take_over,
+            takes_over=holding.take_over is not False,
+            takes_over_by_default=holding.take_over is None and not (slot or timing.lease),
             health=health_check,
             max_runtime_s=process.max_runtime or inf,
             seats=holding.seats,
         )
+        spec = spec._replace(work=spec.command._replace(linger_s=_linger_s(process, spec)))
         if process.leave_running:
             _check_leave_running(spec, slots.retries)
         spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
@@ -403,7 +409,7 @@ def _check_attempts(slot: Slot | None, option: str) -> None:
         check_id_for_attempts(slot.name, option)
 
 
-def _linger_s(process: ProcessOptions, slot: Slot | None) -> float:
+def _linger_s(process: ProcessOptions, spec: RunSpec) -> float:
     """Return how long background processes may outlive the command. Raises BadInput."""
     is_given = click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT
     if is_given and process.leave_running:
@@ -412,12 +418,13 @@ def _linger_s(process: ProcessOptions, slot: Slot | None) -> float:
             hint="use --leave-running for a server that should keep running, or --linger for background "
             "processes that need time to finish",
         )
-    if is_given and not slot:
+    if is_given and spec.is_service:
         raise BadInput(
-            "--linger needs --slot or --slot-id",
-            hint="omit --linger, and make CMD wait for the processes that it starts, or use --leave-running",
+            "--linger cannot be used for a service (--wait with --lease or --take-over), because it would "
+            "delay the failover",
+            hint="omit --linger. For a task, replace --wait with a time limit, such as --wait-for 1h",
         )
-    return process.linger if slot and not process.leave_running else 0.0
+    return 0.0 if spec.is_service or process.leave_running else process.linger
 
 
 def _check_leave_running(spec: RunSpec, retries: int) -> None:

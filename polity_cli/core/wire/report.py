@@ -115,6 +115,25 @@ class LostQuorum(NamedTuple):
         return LostQuorum(int(term), int(at))
 
 
+class Halt(NamedTuple):
+    """Records that a node keeps a seat in `term`, because its `--keep-on-failure` command did not succeed."""
+
+    seat: str
+    term: int
+    why: str
+
+    @property
+    def text(self) -> str:
+        return f"{self.term}\t{self.seat}\t{self.why}"  # a role's name has no control characters
+
+    @staticmethod
+    def of(text: str) -> "Halt | None":
+        """Parse the format of the `text` property. Returns None for anything else."""
+        term, _, rest = text.partition("\t")
+        seat, _, why = rest.partition("\t")
+        return Halt(seat, int(term), why) if term.isdecimal() and seat else None
+
+
 class WorkReport(NamedTuple):
     """A service or a job on one node. Times that must outlast a boot are Unix times by the node's clock."""
 
@@ -295,6 +314,8 @@ class NodeReport(NamedTuple):
     """Whether the agent would delay a shutdown while its vote is needed. Version 0.4.0 does not report it."""
     keeps_probations: bool = False
     """Whether the agent replaces voters that are unable to vote. Version 0.6.0 does not."""
+    halts: tuple[str, ...] = ()
+    """The node's latest halts, newest first, including any that have since been lifted. See `Halt`."""
     on_probation: tuple[str, ...] = ()
     """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
     suspended: tuple[str, ...] = ()

@@ -18,6 +18,7 @@ from polity_cli.core.voter.replaceable import ReplaceableVoters
 from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import LedgerError, PolityError
 from polity_cli.monitoring.reports.store import ReportStore
+from polity_cli.roles.run.halts import local_halts
 from polity_cli.roles.run.run_locks import suspended_roles
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.system import files
@@ -88,6 +89,7 @@ class Inspector:
             work=tuple(self._list_timer_jobs()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
             suspended=tuple(suspended_roles(self._folder, self._settings.namespace, self._node)),
+            halts=local_halts(self._folder, self._settings.namespace, self._node),
         )
 
     def _check_ledger(self) -> str:

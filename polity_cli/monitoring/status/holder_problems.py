@@ -1,4 +1,4 @@
-"""Lists the holders of a role, and reports those that are down, suspended or not running anything."""
+"""Lists the holders of a role, and reports those that are down, halted, suspended or idle."""
 
 from collections.abc import Iterator, Sequence
 
@@ -17,18 +17,31 @@ from polity_cli.monitoring.status.work import (
     ServiceState,
 )
 from polity_cli.roles.run import disk_pins
+from polity_cli.roles.run.halts import describe_halt, halt_hint, reported_halt
 from polity_cli.system.clock import utc
 
 
 def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Iterator[Problem]:
-    """Yield a problem for each holder that is idle or suspended, or that Serf does not list as alive."""
+    """Yield a problem for each holder that is halted, idle or suspended, or not alive in Serf."""
     for seat in facts.seats:
-        if seat.idle:
+        if halted := _halted_problem(facts, seat):
+            yield halted
+        elif seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)
         elif seat.gone:
             yield _holder_gone_problem(facts.role, seat)
         elif _is_suspended(facts, seat):
             yield _suspended_problem(facts.role, seat, level_if_idle)
+
+
+def _halted_problem(facts: RoleFacts, seat: SeatFacts) -> Problem | None:
+    node = seat.tenure.holder
+    report = facts.view.reports.get(node or "")
+    halt = reported_halt(report, seat.name, seat.tenure) if report else None
+    if halt is None:
+        return None
+    text = describe_halt(halt, seat.tenure)
+    return Problem(Level.WARNING, ProblemKind.HALTED, facts.role, text, halt_hint(halt, seat.tenure), node)
 
 
 def _is_suspended(facts: RoleFacts, seat: SeatFacts) -> bool:

@@ -57,6 +57,7 @@ class ProblemKind(StrEnum):
     IDLE = "idle"
     HOLDER_GONE = "holder_gone"
     SUSPENDED = "suspended"
+    HALTED = "halted"
 
     # What `polity service add` has set up: `setup_problems.py`
     UNGUARDED = "unguarded"

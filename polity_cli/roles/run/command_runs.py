@@ -123,7 +123,7 @@ def result_of(ended: Ended) -> RunResult:
         return RunResult(RunOutcome.LOST, ROLE_LOST, ended.lost)
     if ended.unhealthy:
         return RunResult(RunOutcome.RAN, UNHEALTHY, ended.reason)
-    if ended.stopped_by or ended.timed_out_s:
+    if ended.stopped_by or ended.timed_out_s or ended.is_unfinished:
         return RunResult(RunOutcome.RAN, ended.code, ended.reason)
     return RunResult(RunOutcome.RAN, ended.code, "")
 

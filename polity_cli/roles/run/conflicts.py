@@ -1,16 +1,25 @@
 """Builds the errors of a run whose role is held by another node or process."""
 
+from collections.abc import Mapping
+
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_notes import add_holder_note
+from polity_cli.core.operations.seats import Seating, all_held
 from polity_cli.errors import Busy, LostElection
 from polity_cli.hints import ANOTHER_RUN, Hint
+from polity_cli.roles.run.halts import ask_for_halts, describe_halt, halt_hint
 from polity_cli.roles.run.spec import RunSpec
 
 
 class HolderInDoubt(LostElection):
     """The holder may be dead, or may not use this job's slot, so even a job without --wait retries."""
+
+
+class Halted(LostElection):
+    """The holder keeps the role after a failure (`halts.py`), so an operator has to act."""
 
 
 def lost_election_error(
@@ -23,10 +32,31 @@ def lost_election_error(
     assert outcome.tenure is not None
     if outcome.tenure.is_paused:
         return error
+    if kind is LostElection and (halted := _halted_error(session, {spec.role: outcome.tenure})):
+        return add_holder_note(halted, session, spec.role, outcome.tenure)
     # A dead holder requires an operator, unless this job will take over automatically.
     needs_help = error.is_gone and not (spec.takes_over and outcome.tenure.is_leased)
     error = kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
     return add_holder_note(error, session, spec.role, outcome.tenure)
+
+
+def all_seats_error(session: Session, spec: RunSpec, seating: Seating) -> LostElection | Busy:
+    """Return the error for a run that has found all of its seats taken."""
+    error = all_held(session, seating, takes_over=spec.takes_over)
+    if seating.is_paused or (isinstance(error, LostElection) and error.is_gone):
+        return error
+    others = {seat.role: seat.tenure for seat in seating.held if seat.tenure.holder != session.node}
+    return _halted_error(session, others, f"{error}; ") or error
+
+
+def _halted_error(session: Session, tenures: Mapping[str, Tenure], prefix: str = "") -> Halted | None:
+    """Return an error that describes the halted ones among these seats, if there are any."""
+    halts = [(halt, tenures[seat]) for seat, halt in ask_for_halts(session, tenures).items()]
+    if not halts:
+        return None
+    text = prefix + "; ".join(describe_halt(halt, tenure) for halt, tenure in halts)
+    first, tenure = halts[0]
+    return Halted(text, holder=str(tenure.holder), term=tenure.term, hint=halt_hint(first, tenure))
 
 
 def already_running_error(session: Session, role: str) -> Busy:

@@ -118,7 +118,9 @@ class Run:
         """Acquire the role, run the work, and release the role. Raises PolityError."""
         try:
             confirmed = self.acquire()  # steps 1 to 4
+            self._parts.releaser.before_work(confirmed)
         except BaseException:
+            self._parts.work.dismiss()
             self._parts.releaser.release_unused()
             raise
         self.has_started = True
@@ -158,7 +160,7 @@ class Run:
         self._parts.local_lock.current = confirmed.lock
 
     def release(self, held: HeldRole, ended: Ended) -> None:
-        """Release the role after the work has ended, unless the run has --keep."""
+        """Release the role after the work has ended, unless the run is to keep it."""
         self._parts.releaser.after_work(held, ended)
 
     def abandon(self) -> None:

@@ -34,7 +34,7 @@ STILL_HERE = "still here: "
 CLOSED = "its program has stopped it"
 """A Python block with `service=True` has exited without an error."""
 DETACHED = "the command ended with 0, but left processes behind, which polity has stopped"
-"""The command of a service daemonized itself. This reason is used only for services."""
+"""The command of a service daemonized itself, or that of a job or a lock left unfinished processes."""
 WATCHDOG_KILLED = "the watchdog of its command was killed"
 LOCK_LOST = "its work lock is lost: "
 

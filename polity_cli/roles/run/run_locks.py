@@ -2,7 +2,8 @@
 
 Each role in use has a *run file* in the state directory. A run keeps the file locked, and writes its role and
 term into it. The kernel releases the lock when the last process that holds it exits, but the content remains.
-An unlocked file with content therefore indicates an abandoned role: this node holds it, but no run is alive.
+An unlocked file with a term therefore indicates an abandoned role: this node holds it, but no run is alive.
+The file may instead record a halt (`halts.py`).
 
 A process with a different state directory gets the file from the agent (`core/transport/lending.py`).
 
@@ -22,6 +23,7 @@ from itertools import count
 from typing import Any, NamedTuple, Protocol
 
 from polity_cli.core.config.paths import file_of, unwritable
+from polity_cli.core.wire.report import Halt
 from polity_cli.errors import BadConfiguration
 from polity_cli.system import locks
 from polity_cli.system.clock import SYSTEM
@@ -77,10 +79,12 @@ class RunRecord(NamedTuple):
     is_block: bool = False
     is_lent: bool = False
     free_in: bytes = b""
-    """The cluster ID, set once a block has waited for all previous commands.
+    """The cluster ID, set once a block, or a command that `halts`, has waited for all previous commands.
 
-    An unlocked file then proves that the work of this term has stopped.
+    For a block, an unlocked file then proves that the work of this term has stopped.
     """
+    halts: bool = False
+    """Whether the node must keep the role if the run dies."""
     is_tried: bool = False
     """Whether a hook has started a process to release the role."""
     is_idle: bool = False
@@ -117,6 +121,8 @@ class RunLock:
         self.is_on_terminal = False
         self.invocation: RunInvocation | None = None
         self.must_finish = False
+        self.earlier_halt: Halt | None = None
+        """The halt whose command this run repeats. It stays in force unless the command succeeds."""
         self._is_closed = False
 
     @property
@@ -146,6 +152,7 @@ class RunLock:
             term,
             self.is_block,
             self.is_lent,
+            halts=self.earlier_halt is not None,
             is_on_terminal=self.is_on_terminal,
             invocation=self.invocation,
             must_finish=self.must_finish,
@@ -167,9 +174,34 @@ class RunLock:
                 idle = record._replace(is_idle=True, exit_code=exit_code)
                 self._save(idle, is_durable=exit_code is not None)
 
+    def note_start(self, role: str, term: int, cluster_id: bytes) -> None:
+        """Record that the node must keep the role if the run dies from now on. Raises BadConfiguration."""
+        self._save(self._new_record(role, term)._replace(halts=True, free_in=cluster_id), is_durable=True)
+
+    def note_release(self, role: str, term: int) -> None:
+        """Undo `note_start` and any earlier halt, so that the role is released even if the run dies."""
+        self.earlier_halt = None
+        with suppress(BadConfiguration):  # the run can still release the role itself
+            self._save(self._new_record(role, term), is_durable=True)
+
+    def note_halt(self, halt: Halt) -> None:
+        """Replace the record with a halt, which has no "term" to release. Raises BadConfiguration."""
+        fields = {"role": halt.seat, "halted": halt.term, "why": halt.why}
+        self._write(json.dumps(fields, ensure_ascii=False).encode())
+
+    def halt(self) -> Halt | None:
+        """Return the halt that the file records, or None. The role may have been released since."""
+        with suppress(ValueError, KeyError, TypeError, OverflowError):  # it has other content, or none
+            fields = json.loads(os.pread(self.fd, 4096, 0))
+            return Halt(str(fields["role"]), int(fields["halted"]), str(fields["why"]))
+        return None
+
     def clear(self) -> None:
-        """Record that the role is no longer held."""
-        self._write(b"")
+        """Record that this run holds no role."""
+        if self.earlier_halt is None:
+            self._write(b"")
+        else:
+            self.note_halt(self.earlier_halt)
 
     def read(self) -> tuple[str, int] | None:
         """Return the role and term that an earlier run has left behind, or None."""
@@ -186,7 +218,8 @@ class RunLock:
                 int(fields.get("lent", term)),
                 is_block="block" in fields,
                 is_lent="lent" in fields,
-                free_in=bytes.fromhex(fields.get("block", "")),
+                free_in=bytes.fromhex(fields.get("block", fields.get("halts", ""))),
+                halts="halts" in fields,
                 is_tried="tried" in fields,
                 is_idle="idle" in fields,
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
@@ -219,6 +252,8 @@ class RunLock:
             fields |= {"term": 0, "lent": record.term}
         if record.is_block:
             fields["block"] = record.free_in.hex()
+        if record.halts:
+            fields["halts"] = record.free_in.hex()
         if record.is_tried:
             fields["tried"] = 1
         if record.is_on_terminal:
@@ -376,6 +411,20 @@ def suspended_roles(state_dir: str, namespace: str, node: str) -> Iterator[str]:
             record = _read_record(path)
             if record and record.invocation and _is_bound(_suspension_socket(record.invocation.id)):
                 yield record.role
+
+
+def halt_in(path: str, why_abandoned: str) -> Halt | None:
+    """Return the halt in a run file, even if the run has died before it could record that. Raises OSError."""
+    with closing(RunLock(path, os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK))) as file:
+        record = file.record()
+        if not (record and record.halts):
+            return file.halt()
+    lock = _lock(path, create=False)
+    if lock is None:
+        return None
+    with closing(lock):
+        record = lock.record()  # the run may have ended meanwhile
+        return Halt(record.role, record.term, why_abandoned) if record and record.halts else lock.halt()
 
 
 def record_of_term(state_dir: str, namespace: str, node: str, role: str, term: int) -> RunRecord | None:
@@ -540,6 +589,8 @@ def is_left_behind(path: str) -> bool:
     if lock is None:
         return False
     with closing(lock):
+        if lock.halt() is not None:
+            return False
         record = lock.record()
         if record is not None and record.is_block and not record.is_tried:
             with suppress(BadConfiguration):

@@ -204,19 +204,22 @@ class RunSpec(NamedTuple):
     """The preferred node, which is first among the standbys."""
     releases_on_success: bool = False
     """Whether `keep` applies only if the work fails or is interrupted."""
+    takes_over_by_default: bool = False
+    """Whether `takes_over` is set although no option of the command has asked for it."""
 
     @property
     def kind(self) -> Kind:
         """Whether the run is a job, a service or a lock. No other code derives this from the options.
 
         A waiting block is a lock unless it is declared as a service, because most blocks protect a short
-        piece of work.
+        piece of work. A waiting command is declared as one by an option that asks for failover.
         """
         if self.slot:
             return Kind.JOB
         if isinstance(self.work, BlockSpec):
             return Kind.SERVICE if self.work.is_service else Kind.LOCK
-        return Kind.SERVICE if self.waits_forever and self.takes_over and not self.keep else Kind.LOCK
+        asks_for_failover = self.takes_over and not self.takes_over_by_default
+        return Kind.SERVICE if self.waits_forever and asks_for_failover and not self.keep else Kind.LOCK
 
     @property
     def is_job(self) -> bool:

@@ -36,7 +36,9 @@ class Ended(NamedTuple):
     stop_cause: str = ""
     """A more specific reason for the stop than `stopped_by`."""
     has_cut_children: bool = False
-    """Whether polity had to stop background processes that a job's command left behind."""
+    """Whether polity had to stop daemons that a job's command left behind."""
+    is_unfinished: bool = False
+    """Whether the command exited with 0, but polity had to stop other processes, and has changed `code`."""
 
     @property
     def reason(self) -> str:
@@ -47,6 +49,8 @@ class Ended(NamedTuple):
             return reasons.unhealthy(self.unhealthy)
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
+        if self.is_unfinished:
+            return self.lost or reasons.DETACHED
         # After the role is lost, exit status 0 does not prove success.
         if self.stopped_by and (self.code or not self.lost):
             return self.stop_cause or reasons.stopped(self.stopped_by, self.code)
@@ -61,6 +65,11 @@ class Ended(NamedTuple):
     @property
     def has_failed(self) -> bool:
         return bool(self.code or self.lost or self.unhealthy)
+
+    @property
+    def calls_for_retry(self) -> bool:
+        """Whether a job needs another attempt. Unfinished processes do not prove that its work is undone."""
+        return self.has_failed and self.reason != reasons.DETACHED
 
     @property
     def has_lost_quorum(self) -> bool:

@@ -187,6 +187,7 @@ def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_pat
 
 @pytest.mark.parametrize("options", [(), ("--wait", "--take-over")], ids=["lock", "service"])
 def test_servers_are_stopped_by_default_and_only_a_lock_suggests_the_option(start, role, tmp_path, options):
-    assert start("run", role, *options, "sh", "-c", SERVERS).wait(TIMEOUT_S) == 0
+    daemon = "setsid sleep 600 & echo $! >daemon"
+    assert start("run", role, *options, "sh", "-c", daemon).wait(TIMEOUT_S) == 0
     assert not is_running(pid_in(tmp_path / "daemon"))
     assert ("--leave-running" in (tmp_path / "log").read_text()) == (not options)

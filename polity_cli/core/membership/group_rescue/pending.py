@@ -132,8 +132,8 @@ def _roles_of_lost_nodes(lost: Mapping[str, Tenure]) -> Iterator[PendingStep]:
             yield PendingStep(PendingKind.INTERRUPTED, text, node, role)
         elif lock_of(role) not in lost:  # a managed service always takes over, once it is unblocked
             text = (
-                f"{node} still holds {role}. If you use it with `polity run` without --take-over or --lease, "
-                f"or have turned failover off, free it with `{command}`."
+                f"{node} still holds {role}. If you have turned failover off, for example with "
+                f"--no-take-over, free it with `{command}`."
             )
             yield PendingStep(PendingKind.LOST_HOLDER, text, node, role, command)
 

@@ -175,10 +175,15 @@ class Candidacy:
     def _is_worth_a_retry(self, session: Session, spec: RunSpec, held: Tenure) -> bool:
         """Return whether to keep checking a holder that may be dead.
 
+        A plain lock that does not wait believes Serf. The holder's next renewal would be better evidence, but
+        every refusal would then take seconds.
+
         A non-waiting Python block (`BlockSpec`) normally gives up, because a later block takes over once the
         lease expires. If the holder died before it recorded a lease, nothing expires, and only one
         `HolderWatch` that observes it for long enough can tell.
         """
+        if spec.takes_over_by_default and not spec.wait:
+            return not seems_alive(session, held.holder)
         if not spec.is_block or spec.wait or _may_leave_slot_free(spec, held):
             return True
         return not (seems_alive(session, held.holder) or self._watches[spec.role].has_seen_lease)

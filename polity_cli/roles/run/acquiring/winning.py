@@ -1,12 +1,15 @@
 """Wins the role (`candidacy.py`) and records the win. This is the first half of step 2."""
 
+from contextlib import suppress
+
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.own_voter import note_on_case
-from polity_cli.core.wire.report import Phase
-from polity_cli.errors import LostElection
+from polity_cli.core.wire.report import Halt, Phase
+from polity_cli.errors import LostElection, NotFounded
 from polity_cli.roles.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.roles.run.frontend import not_started
+from polity_cli.roles.run.halts import is_in_force
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.releasing import abandoned_roles
 from polity_cli.roles.run.stages import Locked, Permitted, Won
@@ -27,6 +30,8 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
     spec = locked.spec._replace(timeout_s=run.waiter.limit.limited(locked.spec.timeout_s))
     ended_up_to = abandoned_roles.clear(session, locked.lock, Deadline(spec.timeout_s))
     run.progress.ended_up_to[spec.role] = max(run.progress.ended_up_to[spec.role], ended_up_to)
+    if spec.releases_on_success:
+        locked.lock.earlier_halt = _halt_in_force(session, locked.lock.halt(), Deadline(spec.timeout_s))
     try:
         with session.ignoring_leave():
             tenure = run.candidacy.win(session, spec, locked.lock)
@@ -38,6 +43,16 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
         return None
     logger.debug("%s: won term %d, because a quorum accepted the request", spec.role, tenure.term)
     return _begin_tenure(run, session, locked, tenure)
+
+
+def _halt_in_force(session: Session, halt: Halt | None, deadline: Deadline) -> Halt | None:
+    """Return the halt from this node's run file, unless the role has been released. Raises PolityError."""
+    if halt is not None:
+        with suppress(NotFounded):
+            tenure = session.tenure_of(halt.seat, deadline=deadline)
+            if tenure.holder == session.node and is_in_force(halt, tenure):
+                return halt
+    return None
 
 
 def resume(attempt: Attempt, stage: Won | Permitted) -> Won | Permitted | None:

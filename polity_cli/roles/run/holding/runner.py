@@ -41,6 +41,8 @@ from polity_cli.system.process_exit import process_exit
 from polity_cli.system.signals import STOP_SIGNALS, SUSPEND_SIGNALS, handle_stop_signals
 from polity_cli.system.timers import Alarm
 
+UNFINISHED = 121
+"""The exit code in place of 0, if polity had to stop background processes other than daemons."""
 ROLE_LOST = 122
 """The exit code of a run that has lost its role."""
 UNHEALTHY = 123
@@ -118,6 +120,7 @@ class Runner:
         self._has_survivors = False
         self._has_detached = False
         self._has_stopped_children = False
+        self._has_cut_unfinished = False
         self._failure = ""
         """Why another thread wants the command stopped."""
         self._poller = select.poll()
@@ -347,6 +350,8 @@ class Runner:
                 self._report_ending()
             case WatchdogEvent.LEFT:
                 self._on_left_behind(" ".join(rest))
+            case WatchdogEvent.CUT:
+                self._on_cut(" ".join(rest))
             case WatchdogEvent.STOPPED:
                 logger.warning("%s", unspared_message(" ".join(rest)))
             case WatchdogEvent.SURVIVORS:
@@ -380,6 +385,28 @@ class Runner:
             advice,
         )
 
+    def _on_cut(self, names: str) -> None:
+        """Note that the watchdog stops these unfinished processes, so the command has not succeeded."""
+        if self._has_cut_unfinished:  # they have ignored the stop signal, and are now killed
+            return
+        self._has_cut_unfinished = True
+        spec = self._held.spec
+        advice = ""
+        if not (self._holder.is_stopping or self._stopped_by or self._unclear_signal):
+            advice = (
+                f". Use --linger (currently {self._command.linger_s:.10g} s) to give them more time, or "
+                "--linger 0 if they do not matter"
+            )
+            if not spec.is_job:
+                advice += ". For a server that should keep running without the lock, use --leave-running"
+        logger.warning(
+            "the command of %s may be incomplete: it exited but left background processes, which polity is "
+            "stopping: %s%s",
+            spec.role,
+            names,
+            advice,
+        )
+
     def _ended_with(self, code: int) -> Ended:
         """Combine the command's exit code with the reason for which it was stopped, if it was."""
         ended = Ended(
@@ -394,6 +421,8 @@ class Runner:
             return ended._replace(unhealthy=self._holder.unhealthy)
         if self._is_ending:
             return ended._replace(code=TIMED_OUT_CODE, timed_out_s=self._held.spec.max_runtime_s)
+        if code == 0 and self._has_cut_unfinished:
+            ended = ended._replace(code=UNFINISHED, is_unfinished=True)
         exited_after_signal = boottime_s() < self._unclear_signal_s + EXIT_AFTER_SIGNAL_S
         if exited_after_signal and not self._stopped_by and not self._holder.lost:
             return ended._replace(stopped_by=self._unclear_signal)

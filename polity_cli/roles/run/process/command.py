@@ -6,6 +6,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from math import inf
 
+from polity_cli.roles.run.process.daemons import without_daemons
 from polity_cli.roles.run.process.parent_death import ParentDeathSignal
 from polity_cli.system import processes, signals
 from polity_cli.system.clock import boottime_s
@@ -32,11 +33,12 @@ class RunningCommand:
     parent, as daemons do, then become its children, which is how they are found. So this process must start
     no other children.
 
-    The command gets `stop_signal` in place of every TERM.
+    The command gets `stop_signal` in place of every TERM. It was started in `session`.
     """
 
-    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int) -> None:
+    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int, session: int) -> None:
         self.pid = pid
+        self._sessions = session, pid  # the first process may start a session of its own
         self._stop_signal = stop_signal
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
         self.exit_pidfd: int | None = None
@@ -89,6 +91,14 @@ class RunningCommand:
         running = list(filter(processes.is_running, pids))
         # If there are new children, a process may have started one and ended during the search.
         return running or list(set(processes.children(os.getpid())) - children)
+
+    def unfinished(self, running: Collection[int]) -> list[int]:
+        """Return those of the `running` processes that are not daemons (`daemons.py`)."""
+        if unfinished := without_daemons(running, self._sessions):
+            return unfinished
+        # A process may have started another one and ended during the search, which a daemon hides.
+        adopted = filter(processes.is_running, set(processes.children(os.getpid())) - {self.pid})
+        return without_daemons({*running, *adopted}, self._sessions)
 
     def resume_after_tstp(self) -> None:
         """Undo SIGTSTP. No shell would resume this group, so it would hold the role while idle."""
@@ -148,11 +158,13 @@ class RunningCommand:
     def _is_stop_request(self, number: int) -> bool:
         return number in (*signals.STOP_SIGNALS, self._stop_signal)
 
-    def send_stop_signal(self, grace_s: float) -> None:
+    def send_stop_signal(self, grace_s: float) -> set[int]:
         """Send the stop signal to all processes, except those that got it within the last `grace_s`.
 
         Some programs abort their clean-up at a second signal. An earlier HUP or QUIT may have had another
         purpose, so `grace_s` applies to it only if it was sent in place of TERM.
+
+        Returns the processes that were sent the signal.
         """
         was_terminated = boottime_s() < self._forwarded_s.get(signal.SIGTERM, -inf) + grace_s
         is_unclear = self._stop_signal in (signal.SIGHUP, signal.SIGQUIT) and not was_terminated
@@ -160,11 +172,13 @@ class RunningCommand:
         self.got_stop_signal = True
         running = self.running()
         outside = set(running) - set(self._members())
-        if not self.has_received(self._stop_signal, within_s=recent_s):
+        has_group_got_it = self.has_received(self._stop_signal, within_s=recent_s)
+        if not has_group_got_it:
             # Signal the group in one call: a shell whose child exited first would not run its trap.
             self._signal_group(self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs
         processes.signal_all(running, signal.SIGCONT)
+        return outside if has_group_got_it else set(running)
 
     def kill(self) -> None:
         """Kill the group that the command leads, if any, and all its other processes."""
@@ -199,8 +213,10 @@ class SharedGroupCommand(RunningCommand):
     Its first process may still create a group of its own, as timeout(1) and interactive shells do.
     """
 
-    def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int, group: int) -> None:
-        super().__init__(pid, parent_death, stop_signal)
+    def __init__(
+        self, pid: int, parent_death: ParentDeathSignal, stop_signal: int, session: int, group: int
+    ) -> None:
+        super().__init__(pid, parent_death, stop_signal, session)
         self._group = group
 
     def on_terminal_signal(self, number: int, *, is_delivered: bool) -> None:

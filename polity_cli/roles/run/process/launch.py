@@ -50,6 +50,7 @@ def launch(
     parent_death = ParentDeathSignal()
     failure_r, failure_w = os.pipe()
     group = os.getpgrp()
+    session = os.getsid(0)
     enter_group: Callable[[], None] = os.setpgrp
     if sharing:
         gate_r, gate_w = os.pipe()
@@ -76,8 +77,8 @@ def launch(
         os.waitpid(pid, 0)
         raise OSError(int(failure), os.strerror(int(failure)))
     if sharing:
-        return SharedGroupCommand(pid, parent_death, stop_signal, group)
-    return RunningCommand(pid, parent_death, stop_signal)
+        return SharedGroupCommand(pid, parent_death, stop_signal, session, group)
+    return RunningCommand(pid, parent_death, stop_signal, session)
 
 
 def _wait_for_exec(child: int, failure: int, deadline_s: float) -> bool:

@@ -17,20 +17,21 @@
                      ◄────      ending             the command still ran, and so does not end by itself
                      ◄────      stopping           the deadline has passed: stops the command as for `stop`
                      ◄────      left PROCESSES     the command has ended by itself; stops its other processes
+                     ◄────      cut PROCESSES      the same, with `linger_s`, for processes other than daemons
                      ◄────      stopped PROCESSES  it has stopped these despite `leaves_running`
                      ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
-Wherever the command would get TERM, it gets the run's stop signal. Background processes of a job's command
-may keep running for `linger_s` after it exits, under the same deadline and the same orders. With
-`leaves_running`, those of a command that exits by itself are no longer supervised at all.
+Wherever the command would get TERM, it gets the run's stop signal. Background processes may keep running
+for `linger_s` after the command exits, under the same deadline and the same orders. With `leaves_running`,
+those of a command that exits by itself are no longer supervised at all.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command, and then
-releases the role, unless some processes could not be killed. If the runner dies before `go`, the watchdog
-knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the command's
-process group, or on a terminal its first process (`parent_death.py`, `run/releasing/survivors.py`).
+releases the role, unless some processes could not be killed or the run halts. If the runner dies before `go`,
+the watchdog knows no term to release, and just exits. If the watchdog itself is killed, the kernel kills the
+command's process group, or on a terminal its first process (`parent_death.py`, `run/releasing/survivors.py`).
 
 Without a terminal, the command leads a new process group. With one, it stays in the caller's group, which the
 watchdog leaves and never signals. There are then more lines (`terminal.py`):
@@ -47,7 +48,7 @@ import signal
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import StrEnum
-from math import ceil
+from math import ceil, inf
 from typing import NamedTuple, NoReturn
 
 from polity_cli.roles.run.process.command import KILL_TAKES_S, RunningCommand, SharedGroupCommand, first_names
@@ -70,6 +71,8 @@ _LEFTOVER_EXIT_WAIT_S = 0.3
 
 They get half of the kill grace at most, so that the stop signal reaches them before KILL.
 """
+_QUIET_LINGER_S = 2.0
+"""How long a user at a terminal may wait for background processes without an explanation."""
 _RUNNER_REPLY_S = 1.0
 """How long the runner may take to reply on a busy machine."""
 
@@ -104,6 +107,7 @@ class WatchdogEvent(StrEnum):
     ENDING = "ending"
     STOPPING = "stopping"
     LEFT = "left"
+    CUT = "cut"
     STOPPED = "stopped"
     SURVIVORS = "survivors"
     ENDED = "ended"
@@ -129,6 +133,10 @@ class Assignment(NamedTuple):
     """Whether background processes are spared if the command exits by itself."""
     is_on_terminal: bool = False
     invocation_id: str = ""
+    is_job: bool = False
+    """Whether `linger_s` also applies to daemons, and after a crash. Both may involve a job's mailer."""
+    halts: bool = False
+    """Whether the node keeps the role if the runner dies (`run/halts.py`)."""
 
     def release_command(self, term: str) -> list[str]:
         """Return the command line that releases the role if the runner has died."""
@@ -156,19 +164,26 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
     if watchdog.is_runner_dead and watchdog.survivors:
         _warn(cannot_kill_message(watchdog.survivors))
     elif watchdog.is_runner_dead and watchdog.term:
-        _note_idle(assignment)
-        _release_role(assignment, watchdog.term, ignored)
+        if note_runner_death(assignment):
+            _release_role(assignment, watchdog.term, ignored)
+        _warn(f"this node keeps {assignment.role}, because `polity run --keep-on-failure` was killed")
     os._exit(0)
 
 
-def _note_idle(assignment: Assignment) -> None:
-    """Record that the command has ended, so that later processes on its terminal are not taken for it."""
-    if not assignment.invocation_id:
-        return
+def note_runner_death(assignment: Assignment) -> bool:
+    """Record that the command has ended, and return whether to release its role.
+
+    Later processes on its terminal are then not taken for the command, and a repetition need not wait.
+    """
+    if not (assignment.invocation_id or assignment.halts):
+        return True
     run_file = RunLock("", assignment.locks[0])
-    with suppress(OSError):  # the role must be released in any case
-        if (record := run_file.record()) and not record.is_idle:  # an idle record may have a job's result
+    record = None
+    with suppress(OSError):
+        record = run_file.record()
+        if record and not record.is_idle:  # an idle record may have a job's result
             run_file.note_idle()
+    return not assignment.halts or (record is not None and not record.halts)
 
 
 def _release_role(assignment: Assignment, term: str, ignored: Collection[int]) -> NoReturn:
@@ -248,13 +263,20 @@ class _CommandWatchdog:
         if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
             self._end_suspension()
             command.disown()
-        elif ended_by_itself and self._assignment.linger_s:
-            self._let_children_finish(command)
-            self._end(command, report_leftovers=False)
+        elif ended_by_itself and self._may_linger(command):
+            exited_s = boottime_s()
+            has_reported = self._let_children_finish(command)
+            self._end(command, exited_s=None if has_reported else exited_s)
+        elif ended_by_itself:
+            self._end(command, exited_s=boottime_s())
+            self._report_unspared()
         else:
-            self._end(command, report_leftovers=ended_by_itself)
+            self._end(command, reports_cut=bool(self._assignment.linger_s))
             self._report_unspared()
         return command.reap()
+
+    def _may_linger(self, command: RunningCommand) -> bool:
+        return self._assignment.linger_s > 0 and (self._assignment.is_job or not command.killed_by())
 
     def _note_unspared(self, command: RunningCommand) -> None:
         """Remember the processes that `leaves_running` would have spared, before a signal ends them."""
@@ -324,12 +346,17 @@ class _CommandWatchdog:
             delay_s = POLL_S if command.exit_pidfd is None else _CHECK_STOPPED_S
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
-    def _let_children_finish(self, command: RunningCommand) -> None:
-        """Wait until the command's background processes exit or have to be stopped."""
+    def _let_children_finish(self, command: RunningCommand) -> bool:
+        """Wait for the command's background processes. Return whether they were reported as overdue."""
+        assignment = self._assignment
         started_s = boottime_s()
-        until_s = started_s + self._assignment.linger_s
+        until_s = started_s + assignment.linger_s
+        explain_at_s = started_s + _QUIET_LINGER_S if assignment.is_on_terminal and os.isatty(2) else inf
         while running := command.running():
-            names = processes.describe(running[:_MAX_LISTED_PROCESSES])  # before a signal ends them
+            unfinished = command.unfinished(running)
+            if not (unfinished or assignment.is_job):
+                break
+            names = _names(unfinished or running)  # before a signal ends them
             now_s = boottime_s()
             if now_s >= self._deadline_s:
                 self._report(WatchdogEvent.STOPPING)
@@ -337,29 +364,34 @@ class _CommandWatchdog:
             elif now_s >= until_s:
                 self._stop_now()
             elif not self._must_stop:
+                if now_s >= explain_at_s:
+                    explain_at_s = inf
+                    _warn(f"waiting up to {assignment.linger_s:.10g} s for background processes: {names}")
                 delay_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
                 self._follow_orders(command, min(delay_s, until_s - now_s, self._deadline_s - now_s))
             if self._must_stop or self._is_done or command.got_stop_signal:
-                self._report(WatchdogEvent.LEFT, names)
-                return
+                self._report(WatchdogEvent.CUT if unfinished else WatchdogEvent.LEFT, names)
+                return True
             command.reap_orphans()
+        return False
 
-    def _end(self, command: RunningCommand, *, report_leftovers: bool) -> None:
+    def _end(
+        self, command: RunningCommand, *, exited_s: float | None = None, reports_cut: bool = False
+    ) -> None:
         """Stop all processes of the command, because the role is about to be released.
 
-        With `report_leftovers`, they first get a moment to exit, and those that remain are reported. After a
-        hang-up or a key, they get up to half of the kill grace, unless polity itself must stop them.
+        If the command has exited by itself at `exited_s`, they first get a moment to exit, and those that
+        remain are reported. After a hang-up or a key, they get up to half of the kill grace, unless polity
+        itself must stop them. `reports_cut` is for an interrupted command, which may still exit with 0.
         """
         self._end_suspension()
         # The kill grace starts now, or at the deadline if that has passed. So if the machine was suspended
         # until after the kill grace, the command gets KILL at once, with no TERM or CONT before it.
         started_s = boottime_s()
         kill_at_s = min(started_s, self._deadline_s) + self._assignment.kill_grace_s
-        signal_at_s = (
-            started_s + min(_LEFTOVER_EXIT_WAIT_S, self._assignment.kill_grace_s / 2)
-            if report_leftovers
-            else 0.0
-        )
+        signal_at_s = 0.0
+        if exited_s is not None:
+            signal_at_s = exited_s + min(_LEFTOVER_EXIT_WAIT_S, self._assignment.kill_grace_s / 2)
         cleaned_up_at_s = started_s + self._assignment.kill_grace_s / 2
         was_signalled = False
         while not self._is_done:
@@ -367,7 +399,10 @@ class _CommandWatchdog:
             now_s = boottime_s()
             if not running:
                 break
+            may_cut = reports_cut and command.has_ended()
             if now_s >= kill_at_s:
+                if may_cut and (unfinished := command.unfinished(running)):
+                    self._report(WatchdogEvent.CUT, _names(unfinished))
                 self._kill(command, running, search_s)
                 break
             delay_s = min(_poll_interval_s(now_s - started_s, search_s), kill_at_s - now_s)
@@ -377,11 +412,17 @@ class _CommandWatchdog:
                 delay_s = min(delay_s, cleaned_up_at_s - now_s, self._deadline_s - now_s)
             elif not was_signalled:
                 self._note_unspared(command)
-                if report_leftovers and not self._assignment.leaves_running:
-                    self._report(WatchdogEvent.LEFT, processes.describe(running[:_MAX_LISTED_PROCESSES]))
-                command.send_stop_signal(self._assignment.kill_grace_s)
+                if exited_s is not None and not self._assignment.leaves_running:
+                    self._report(WatchdogEvent.LEFT, _names(running))
+                self._send_stop_signal(command, command.unfinished(running) if may_cut else [])
                 was_signalled = True
             self._wait_for_end(command, delay_s)
+
+    def _send_stop_signal(self, command: RunningCommand, unfinished: list[int]) -> None:
+        """Send the stop signal, and report if any `unfinished` process has not had it from the user."""
+        names = _names(unfinished)  # before the signal ends them
+        if command.send_stop_signal(self._assignment.kill_grace_s).intersection(unfinished):
+            self._report(WatchdogEvent.CUT, names)
 
     def _lets_clean_up(self, command: RunningCommand) -> bool:
         """Return whether the stop signal can wait, because it would repeat the user's request to stop.
@@ -487,6 +528,10 @@ def _find_processes(command: RunningCommand) -> tuple[list[int], float]:
     command.reap_orphans()
     running = command.running()
     return running, boottime_s() - started_s
+
+
+def _names(pids: Sequence[int]) -> str:
+    return processes.describe(pids[:_MAX_LISTED_PROCESSES])
 
 
 def _poll_interval_s(waited_s: float, search_s: float) -> float:

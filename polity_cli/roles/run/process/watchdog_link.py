@@ -124,4 +124,6 @@ def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignmen
         leaves_running=spec.command.leaves_running,
         is_on_terminal=lock.is_on_terminal,
         invocation_id=lock.invocation.id if lock.invocation else "",
+        is_job=spec.is_job,
+        halts=spec.releases_on_success,
     )

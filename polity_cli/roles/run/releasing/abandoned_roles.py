@@ -1,4 +1,7 @@
-"""Releases the roles that killed processes on this node still hold, or may still win."""
+"""Releases the roles that killed processes on this node still hold, or may still win.
+
+If the run had `--keep-on-failure`, the node keeps the role instead, and records a halt (`run/halts.py`).
+"""
 
 import os
 from collections.abc import Container
@@ -11,8 +14,10 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.wire.report import Halt
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.roles.run.given_roles import was_given
+from polity_cli.roles.run.halts import WHY_ABANDONED
 from polity_cli.roles.run.held_role import check_released
 from polity_cli.roles.run.reasons import LEFT_HELD, ended_with
 from polity_cli.roles.run.releasing.survivors import kill_survivors
@@ -69,6 +74,7 @@ class AbandonedRoles:
         for role, _, lock in orphans(*self._state_location):
             record = lock.record()
             is_urgent = record and (record.is_block or record.is_lent or record.exit_code is not None)
+            is_urgent = is_urgent or (record and record.halts and record.is_idle)
             delay_s = 0.0 if is_urgent else self._delay_s
             attempts = earlier.get(record, _ReleaseAttempts(0, monotonic() + delay_s))
             is_due = monotonic() >= attempts.next_s
@@ -139,6 +145,9 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
             continue
         try:
             with session.ignoring_other_clusters():
+                if record.halts:
+                    _halt(session, lock, record, Deadline(QUERY_TIMEOUT_S), has_ended=record.is_idle)
+                    continue
                 was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
         except (NoQuorum, OutcomeUnknown):
             continue  # the next check retries
@@ -167,12 +176,33 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
         )
     has_ended = False
     with suppress(NotFounded):
+        if record.halts:
+            can_search = _can_search_for_command(lock, record)
+            is_gone = can_search and not _may_have_processes(session, record, deadline)
+            _halt(session, lock, record, deadline, has_ended=record.is_idle or is_gone)
+            return 0
         _recall(session, record, deadline)
         has_ended = _is_ended_block(session, record, deadline)
     if _can_search_for_command(lock, record):  # never for a block
         has_ended = not _may_have_processes(session, record, deadline)
     lock.clear()
     return record.term if has_ended else 0
+
+
+def _halt(session: Session, lock: RunLock, record: RunRecord, deadline: Deadline, *, has_ended: bool) -> None:
+    """Replace a dead run's record with a halt, or clear it if the role has moved on. Raises PolityError."""
+    if has_ended and record.free_in:  # without it, the command had not started, and an earlier one may run
+        session.leases.note_end(record.role, record.term, record.free_in)
+    # Term 0 recalls nothing, but settles a pending transfer, with which a repetition starts its term.
+    outcome = session.recall(record.role, holder=session.node, term=0, deadline=deadline, final=True)
+    check_released(session, record.role, outcome)
+    current = outcome.tenure
+    assert current is not None
+    is_same_tenure = (current.holder, current.term) == (session.node, record.term)
+    if is_same_tenure or _is_left_by_run(session, record, current, deadline):
+        lock.note_halt(Halt(record.role, current.term, WHY_ABANDONED))
+    else:
+        lock.clear()
 
 
 def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline) -> bool:

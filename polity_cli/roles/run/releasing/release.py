@@ -4,11 +4,14 @@ import signal
 from contextlib import suppress
 
 from polity_cli.core.client.explain import shell_word
+from polity_cli.core.consensus.tenure import usable_reason
 from polity_cli.core.consensus.uses import Kind
-from polity_cli.errors import PolityError
+from polity_cli.core.wire.report import Halt
+from polity_cli.errors import BadConfiguration, PolityError
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.held_role import HeldRole
-from polity_cli.roles.run.reasons import NOT_STARTED
+from polity_cli.roles.run.holder import TOO_OLD
+from polity_cli.roles.run.reasons import NOT_STARTED, WATCHDOG_KILLED
 from polity_cli.roles.run.reporter import Reporter
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.stages import RunProgress
@@ -28,6 +31,11 @@ class Releaser:
         self._reporter = reporter
         self._progress = progress
 
+    def before_work(self, held: HeldRole) -> None:
+        """With --keep-on-failure, make sure that not even a crash releases the role. Raises PolityError."""
+        if self._spec.releases_on_success:
+            held.lock.note_start(held.spec.role, held.tenure.term, held.voter_list.polity)
+
     def after_work(self, held: HeldRole, ended: Ended) -> None:
         """Release the role, unless --keep or --keep-on-failure applies."""
         if ended.has_cut_children:
@@ -37,6 +45,12 @@ class Releaser:
             self._reporter.on_lost_quorum(held.tenure.term)
             if ended.code == 128 + signal.SIGKILL:
                 self._reporter.on_kill()
+        if self._spec.releases_on_success:
+            if why := self._why_halted(held, ended):
+                self._halt(held, why, has_ended=not ended.may_run_on)
+                self._report_halt(held, ended, why)
+                return
+            held.lock.note_release(held.spec.role, held.tenure.term)
         if ended.may_run_on:
             held.note_survivors()
         if self._keeps_role(ended):
@@ -44,8 +58,6 @@ class Releaser:
             if not ended.may_run_on:
                 held.note_end()
             held.lock.clear()
-            if self._spec.releases_on_success:
-                self._report_kept(held)
             return
         self._release(
             held,
@@ -57,7 +69,10 @@ class Releaser:
 
     def before_start(self, held: HeldRole, reason: str, *, released: bool) -> None:
         """Release a role whose work never started. `released` means that all earlier work has ended."""
-        self._release(held, reason, released=released, leaves_slot_free=True)
+        if held.lock.earlier_halt is not None:
+            self._halt(held, held.lock.earlier_halt.why, has_ended=released)
+        else:
+            self._release(held, reason, released=released, leaves_slot_free=True)
 
     def release_unused(self) -> None:
         """Release the role, if it was won, because the run is giving up before its work starts."""
@@ -65,15 +80,32 @@ class Releaser:
             self.before_start(held, NOT_STARTED, released=self._progress.is_free)
 
     def _keeps_role(self, ended: Ended) -> bool:
-        """Return whether to keep the role. The command must have run, stayed healthy, and not lost it."""
-        if self._spec.releases_on_success and ended.own_code == 0:
-            return False
-        return self._spec.keep and not (ended.unstarted or ended.lost or ended.unhealthy)
+        """Return whether --keep applies. The command must have run, stayed healthy, and not lost the role."""
+        has_keep = self._spec.keep and not self._spec.releases_on_success
+        return has_keep and not (ended.unstarted or ended.lost or ended.unhealthy)
 
-    def _report_kept(self, held: HeldRole) -> None:
+    def _why_halted(self, held: HeldRole, ended: Ended) -> str:
+        """Return why --keep-on-failure keeps the role, or "" if it does not."""
+        if ended.unstarted:
+            return held.lock.earlier_halt.why if held.lock.earlier_halt else ""
+        if ended.own_code != 0:
+            return ended.reason
+        return "the command left processes that could not be killed" if ended.may_run_on else ""
+
+    def _halt(self, held: HeldRole, why: str, *, has_ended: bool) -> None:
+        """Keep the role, and record why. This needs no quorum."""
+        logger.debug("%s: keeping the role after a failure: %s", held.spec.role, why)
+        with suppress(BadConfiguration, *_RESOURCE_ERRORS):  # the file then still has the mark that keeps it
+            if has_ended:
+                held.note_end()
+            held.lock.note_halt(Halt(held.spec.role, held.tenure.term, usable_reason(why)))
+
+    def _report_halt(self, held: HeldRole, ended: Ended, why: str) -> None:
+        if ended.lost not in ("", WATCHDOG_KILLED, TOO_OLD) and not ended.has_lost_quorum:
+            return  # someone has released or moved the role
         role = held.spec.role
         self._frontend.report(
-            f"{held.node} keeps {role}, because the command failed or was interrupted",
+            f"{held.node} keeps {role}, because the command failed or was interrupted: {why}",
             hint=f"repeat the command on {held.node}, or let other nodes continue with `polity resign "
             f"{shell_word(role)}`",
         )

@@ -98,6 +98,11 @@ def has_failed(run: SlotRun) -> bool:
     return bool(run.exit_code)
 
 
+def _is_unfinished(run: SlotRun) -> bool:
+    """Return whether the command exited with 0, but polity had to stop its background processes."""
+    return ending_of(run.reason).cause is Cause.DETACHED
+
+
 def described(role: str, run: SlotRun) -> str:
     """Describe an attempt and its result for a message."""
     where = f" on {run.node}" if run.node else ""
@@ -195,7 +200,7 @@ class Attempts:
                     return ended  # the slot is free again, so other nodes can request it
                 self.own[slot.attempt] = ended
                 must_end = ended.stopped_by or self._frontend.was_signalled
-                if not ended.has_failed or slot.attempt > slot.retries or must_end:
+                if not ended.calls_for_retry or slot.attempt > slot.retries or must_end:
                     return ended
             slot = self._await_next_attempt()
             # A later attempt waits through outages, and for a role that is held.
@@ -308,7 +313,7 @@ class Attempts:
             if not latest.reason and ended_ago_s < QUERY_TIMEOUT_S and left_s > 0:
                 return _POLL_S  # a voter that has the reason may answer the next time
             why = "it will not be retried, because it may have succeeded"
-            raise self._final_error(latest, why, is_reported=False)
+            raise self._final_error(latest, why, is_reported=_is_unfinished(latest))
         if latest.attempt > self._slot.retries:
             raise self._final_error(latest, "", is_reported=True)
         if why := self._why_superseded():
@@ -329,7 +334,9 @@ class Attempts:
             text += f"; {why}"
         is_own = latest.attempt in self.own or latest.attempt == self._recalled_attempt
         has_reporting_node = (
-            latest.fate is SlotOutcome.ENDED or ending_of(latest.reason).cause is Cause.LEASE_OVER
+            latest.fate is SlotOutcome.ENDED
+            or _is_unfinished(latest)
+            or ending_of(latest.reason).cause is Cause.LEASE_OVER
         )
         is_reported_elsewhere = is_reported and has_reporting_node and not is_own
         return SlotTaken(text, is_news=not is_reported_elsewhere, hint=self._hint())

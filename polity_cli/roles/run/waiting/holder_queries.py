@@ -6,9 +6,9 @@ from math import inf
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.operations.gate import Caller
-from polity_cli.core.operations.seats import all_held, note_on_quorum, seats_to_request
+from polity_cli.core.operations.seats import note_on_quorum, seats_to_request
 from polity_cli.errors import NotFounded, PolityError
-from polity_cli.roles.run.conflicts import already_running_error, lost_election_error
+from polity_cli.roles.run.conflicts import all_seats_error, already_running_error, lost_election_error
 from polity_cli.roles.run.run_locks import has_runner
 from polity_cli.roles.run.use import record_use_if_held_permanently
 from polity_cli.roles.run.waiting.queue import own_address
@@ -95,5 +95,5 @@ class HolderQueries:
             with suppress(NotFounded):
                 self._messages.note_once("quorum", note_on_quorum(session, spec.role, spec.seats))
         if len(seating.held) == spec.seats or seating.is_paused:
-            return all_held(session, seating, takes_over=spec.takes_over)
+            return all_seats_error(session, spec, seating)
         return None

@@ -14,6 +14,7 @@ from polity_cli.errors import (
     Unfit,
 )
 from polity_cli.hints import text_of
+from polity_cli.roles.run.conflicts import Halted
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.spec import RunSpec
 
@@ -50,7 +51,7 @@ class WaitMessages:
 
 def _hint_for(spec: RunSpec, why: PolityError) -> str:
     """Return a hint if an operator has to act. A hint turns the message into a warning."""
-    if isinstance(why, LostElection) and why.is_gone:
+    if isinstance(why, Halted) or (isinstance(why, LostElection) and why.is_gone):
         return why.hint
     if isinstance(why, SerfError | NoQuorum | Unfit) and (notes := getattr(why, "__notes__", ())):
         return ". ".join(notes)

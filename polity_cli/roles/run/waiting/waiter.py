@@ -14,7 +14,6 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.gate import Caller
-from polity_cli.core.operations.seats import all_held
 from polity_cli.core.transport.direct import AGENT_HUNG_S
 from polity_cli.errors import (
     Busy,
@@ -27,7 +26,7 @@ from polity_cli.errors import (
     Paused,
     PolityError,
 )
-from polity_cli.roles.run.conflicts import HolderInDoubt
+from polity_cli.roles.run.conflicts import HolderInDoubt, all_seats_error
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.slots.waiting_slot import WaitingSlot
 from polity_cli.roles.run.spec import RunSpec, ServiceSpec
@@ -275,7 +274,7 @@ class Waiter:
                 continue
 
             if not self._may_get_seat(seats):
-                raise all_held(session, seats.as_last_held(), takes_over=self._spec.takes_over)
+                raise all_seats_error(session, self._spec, seats.as_last_held())
 
             if self._member.maintain(session, seats, now_s, check_eligible):
                 continue

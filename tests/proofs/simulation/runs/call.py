@@ -81,6 +81,7 @@ class Call:
         spec = spec._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)
         spec = spec._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
         spec = spec._replace(releases_on_success=plan.releases_on_success)
+        spec = spec._replace(takes_over_by_default=plan.takes_over_by_default)
         self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0

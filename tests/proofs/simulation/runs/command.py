@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from polity_cli.cli.roles.resign import resign
 from polity_cli.roles.run.holder import HolderOrder
 from polity_cli.roles.run.holding.runner import Runner
+from polity_cli.roles.run.process.watchdog import note_runner_death
 from polity_cli.roles.run.process.watchdog_link import assignment_of
 from polity_cli.roles.run.run_locks import showing_command
 from polity_cli.roles.run.work import Ended
@@ -80,8 +81,9 @@ class FakeWatchdog:
         self._await({"done", "orphan"})
         if "done" not in self._orders:
             held = self._held
-            words = assignment_of(held.spec, held.node, held.lock).release_command(str(held.tenure.term))
-            resign.main(words[5:], standalone_mode=False)
+            assignment = assignment_of(held.spec, held.node, held.lock)
+            if note_runner_death(assignment):
+                resign.main(assignment.release_command(str(held.tenure.term))[5:], standalone_mode=False)
 
     def _run(self) -> None:
         if self._net.now_s >= self._deadline_s:

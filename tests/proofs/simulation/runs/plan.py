@@ -88,6 +88,7 @@ class RunPlan(NamedTuple):
     max_runtime_s: float = inf
     stuck_after_s: float = inf
     releases_on_success: bool = False
+    takes_over_by_default: bool = False
 
 
 class Kind(Enum):

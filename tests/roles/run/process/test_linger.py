@@ -1,4 +1,4 @@
-"""The processes that a job's command leaves behind get time, but never outlast the role."""
+"""The processes that a command leaves behind get time, but never outlast the role."""
 
 import fcntl
 import signal
@@ -22,7 +22,7 @@ def with_child(start: Start, tmp_path: Path, linger_s: float) -> tuple[Runner, i
 
 
 def test_a_child_finishes_before_the_run_ends(start: Start, tmp_path: Path) -> None:
-    runner = start(*shell(f"setsid sh -c 'sleep 0.6; touch {tmp_path}/sent' & exit 3"), linger_s=600)
+    runner = start(*shell(f"sh -c 'sleep 0.6; touch {tmp_path}/sent' & exit 3"), linger_s=600)
     runner.go()
     assert runner.ended() == 3
     assert (tmp_path / "sent").exists()
@@ -30,7 +30,7 @@ def test_a_child_finishes_before_the_run_ends(start: Start, tmp_path: Path) -> N
 
 def test_a_child_that_takes_too_long_is_reported_and_terminated(start: Start, tmp_path: Path) -> None:
     runner, child = with_child(start, tmp_path, linger_s=0.1)
-    assert f"(process {child})" in runner.next("left")
+    assert f"(process {child})" in runner.next("cut")
     assert runner.ended() == 0
     assert not is_running(child)
 
@@ -46,7 +46,7 @@ def test_a_stop_request_ends_the_wait_for_a_child(
     runner.order(f"until {boottime_s() + 600}")
     wait_until_lingering(runner)
     runner.order(order)
-    assert f"(process {child})" in runner.next("left")
+    assert f"(process {child})" in runner.next("cut")
     assert runner.ended() == 0
     assert not is_running(child)
 
@@ -74,3 +74,28 @@ def test_a_child_is_terminated_with_the_runner(start: Start, tmp_path: Path) -> 
     wait_until_gone(child)
     assert runner.watchdog.wait(TIMEOUT_S) == 0
     assert runner.was_released.exists()
+
+
+def test_a_daemon_does_not_delay_a_lock_but_runs_until_the_others_finish(
+    start: Start, tmp_path: Path
+) -> None:
+    daemon = f"setsid sleep 600 & echo $! >{tmp_path}/daemon"
+    runner = start(*shell(f"{daemon}; (sleep 1; kill -0 $! && touch {tmp_path}/served) &"), linger_s=600)
+    runner.go(for_s=600)
+    assert f"(process {written(tmp_path / 'daemon').strip()})" in runner.next("left")
+    assert runner.ended() == 0
+    assert (tmp_path / "served").exists()
+
+
+def test_a_child_that_detaches_after_the_exit_is_a_daemon(start: Start) -> None:
+    runner = start(*shell("(sleep 0.5; exec setsid sleep 600) &"), linger_s=600)
+    runner.go(for_s=600)
+    runner.next("left")
+    assert runner.ended() == 0
+
+
+def test_a_lock_does_not_wait_for_the_children_of_a_killed_command(start: Start) -> None:
+    runner = start(*shell("sleep 600 & kill -9 $$"), linger_s=600)
+    runner.go(for_s=600)
+    runner.next("left")
+    assert runner.ended() != 0

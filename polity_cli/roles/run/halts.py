@@ -1,0 +1,97 @@
+"""Finds and describes *halts*: roles that a node keeps because a `--keep-on-failure` command did not succeed.
+
+To the voters, such a role is like an elected one: it has no lease to expire, so it stays until someone
+releases it. The halt only explains that. It is in the holder's run file, from which the agent reports it, and
+it applies for as long as the role stays in the same term.
+
+A run marks its file before the command starts, and removes the mark only after a success. So whatever kills
+the run or the machine, the file never asks for a release (`releasing/abandoned_roles.py`).
+"""
+
+import os
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+
+from polity_cli.core.client.explain import gone_word, recall_command
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.tenure import Tenure, usable_reason
+from polity_cli.core.transport.questions import Body, Topic
+from polity_cli.core.wire.report import Halt, NodeReport
+from polity_cli.errors import SerfError
+from polity_cli.roles.run.run_locks import halt_in, paths
+from polity_cli.system.clock import Deadline
+
+WHY_ABANDONED = "polity run was killed, or the machine went down"
+_TOPIC = "halts"
+"""Asks for `NodeReport.halts` alone, because a fresh report costs the node a write to its disk."""
+_ASK_S = 0.5
+"""Agents answer within milliseconds, and an explanation is not worth a long delay."""
+
+
+def local_halts(state_dir: str, namespace: str, node: str) -> tuple[str, ...]:
+    """Return `NodeReport.halts` for this node."""
+    found = []
+    for path in paths(state_dir, namespace, node):
+        with suppress(OSError):
+            if halt := halt_in(path, WHY_ABANDONED):
+                found.append((os.stat(path).st_mtime, halt.text))
+    return tuple(text for _, text in sorted(found, reverse=True))
+
+
+def halt_topics(settings: Settings, node: str) -> dict[str, Topic]:
+    """Return the topic through which the agent answers `ask_for_halts`."""
+
+    def answer(_: Body) -> Body:
+        return {"halts": local_halts(settings.state_dir, settings.namespace, node)}
+
+    return {_TOPIC: Topic(answer, reads_disk=True, is_shared=True)}
+
+
+def is_in_force(halt: Halt, tenure: Tenure) -> bool:
+    """Return whether a halt on the tenure's holder applies to that tenure."""
+    return tenure.term == halt.term or tenure.is_rescued_from(halt.term)
+
+
+def reported_halt(report: NodeReport, seat: str, tenure: Tenure) -> Halt | None:
+    """Return the halt of this tenure, given the report of its holder."""
+    halts = filter(None, map(Halt.of, report.halts))
+    return next((halt for halt in halts if halt.seat == seat and is_in_force(halt, tenure)), None)
+
+
+def ask_for_halts(session: Session, tenures: Mapping[str, Tenure]) -> dict[str, Halt]:
+    """Return the halt of each of these seats that has one, as far as its holder answers."""
+    kept = {seat: tenure for seat, tenure in tenures.items() if _may_be_halted(session, tenure)}
+    reports = _ask(session, {str(tenure.holder) for tenure in kept.values()})
+    halts = {}
+    for seat, tenure in kept.items():
+        report = reports.get(str(tenure.holder))
+        if report is not None and (halt := reported_halt(report, seat, tenure)):
+            halts[seat] = halt
+    return halts
+
+
+def _may_be_halted(session: Session, tenure: Tenure) -> bool:
+    if tenure.is_vacant or tenure.is_paused or tenure.is_of_a_run:
+        return False
+    return not gone_word(tenure, session.last_members)
+
+
+def _ask(session: Session, nodes: set[str]) -> dict[str, NodeReport]:
+    answers: Iterable[tuple[str, Body]] = ()
+    if nodes:
+        with suppress(SerfError):
+            answers = list(session.ask_agents(nodes, _TOPIC, {}, Deadline(_ASK_S)))
+    return {node: NodeReport.of(answer) for node, answer in answers}
+
+
+def describe_halt(halt: Halt, tenure: Tenure) -> str:
+    why = usable_reason(halt.why)  # it comes from another node
+    return f"{halt.seat} has halted on {tenure.holder} (term {tenure.term}): {why}"
+
+
+def halt_hint(halt: Halt, tenure: Tenure) -> str:
+    return (
+        f"fix the cause and repeat the command on {tenure.holder}, or let other nodes continue with "
+        f"`{recall_command(halt.seat, tenure)}`"
+    )

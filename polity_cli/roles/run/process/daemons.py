@@ -1,0 +1,63 @@
+"""Tells the daemons that a command has left behind from its unfinished processes.
+
+A *daemon* has left the command's session, as `gpg-agent` and ssh's ControlPersist master do. It waits for
+future clients, so the command's result is complete without it.
+
+A process whose input and output both lead to a daemon counts as part of that daemon. ssh starts its
+ProxyCommand or ProxyJump before the master detaches, so the proxy stays in the session for as long as the
+master runs.
+"""
+
+import os
+import stat
+from collections.abc import Collection
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.system import processes
+
+
+class _PipeEnd(NamedTuple):
+    inode: int
+    is_for_writing: bool
+
+    def opposite(self) -> "_PipeEnd":
+        return self._replace(is_for_writing=not self.is_for_writing)
+
+
+def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[int]:
+    """Return the processes that are in one of the command's `sessions`, and serve no daemon.
+
+    One that has just exited is included, because it may have started another.
+    """
+    in_session = [pid for pid in pids if processes.session_of(pid) in (*sessions, None)]
+    daemons = set(pids).difference(in_session)
+    if not (in_session and daemons):
+        return in_session
+    ends_of_daemons = {end for pid in daemons for end in _pipe_ends(pid)}
+    proxies = [pid for pid in in_session if _talks_only_to(pid, ends_of_daemons)]
+    helpers = {pid for proxy in proxies for pid in processes.family(proxy)}
+    return [pid for pid in in_session if pid not in helpers]
+
+
+def _talks_only_to(pid: int, other_ends: Collection[_PipeEnd]) -> bool:
+    """Return whether a process's standard input and output are both pipes to these ends."""
+    ends = _pipe_end(pid, "0"), _pipe_end(pid, "1")
+    return all(end is not None and end.opposite() in other_ends for end in ends)
+
+
+def _pipe_ends(pid: int) -> list[_PipeEnd]:
+    """Return the pipes that a process has open, as far as this user may see them."""
+    with suppress(OSError):
+        return [end for fd in os.listdir(f"/proc/{pid}/fd") if (end := _pipe_end(pid, fd))]
+    return []
+
+
+def _pipe_end(pid: int, fd: str) -> _PipeEnd | None:
+    # Following the link could block on a hung file system. Its own mode shows how the file was opened.
+    link = f"/proc/{pid}/fd/{fd}"
+    with suppress(OSError):
+        kind, _, inode = os.readlink(link).partition(":")
+        if kind == "pipe":
+            return _PipeEnd(int(inode.strip("[]")), bool(os.lstat(link).st_mode & stat.S_IWUSR))
+    return None
