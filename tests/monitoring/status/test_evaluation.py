@@ -143,6 +143,20 @@ def test_a_command_is_suspended_only_if_its_holder_reports_that(facts, level):
     assert (levels("db2"), levels("db3")) == ([level], [])
 
 
+def test_a_halt_applies_only_to_its_own_holder_and_term():
+    facts = service(held("db2"), use=None)
+    term = facts.seats[0].tenure.term
+
+    def texts(node, *halts):
+        work = evaluate([facts], NOW, reports={node: NodeReport(clock_at=NOW, halts=halts)})
+        return [problem.text for problem in work.problems if problem.kind == "halted"]
+
+    halt = f"{term}\t{facts.role}\tit failed"
+    assert texts("db2", "damaged", halt) == [f"{facts.role} has halted on db2 (term {term}): it failed"]
+    assert texts("db3", halt) == []
+    assert texts("db2", f"{term + 2}\t{facts.role}\tit failed", f"{term}\tother\tit failed") == []
+
+
 @pytest.mark.parametrize(("voters", "spare"), [(1, 0), (3, 0), (3, 1)])
 def test_a_quorum_that_tolerates_no_failure_is_a_warning(voters, spare):
     assert kinds(evaluate([], NOW, VoterHealth(voters, spare, "")), Level.WARNING) == ["no_spare"] * (

@@ -585,6 +585,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _SOURCE,
         _more("slot", "text?", "the role's newest slot"),
         _HOLDER_STATUS,
+        _more("halt", "text?", "why the holder keeps the role after a failure, with `--keep-on-failure`"),
         _WAITING,
         *_CONTACT,
         _SEATS,

@@ -3,9 +3,9 @@
 A *daemon* has left the command's session, as `gpg-agent` and ssh's ControlPersist master do. It waits for
 future clients, so the command's result is complete without it.
 
-A process whose input and output both lead to a daemon counts as part of that daemon. ssh starts its
-ProxyCommand or ProxyJump before the master detaches, so the proxy stays in the session for as long as the
-master runs.
+A process that reads its input from a daemon, and writes back to one, counts as part of that daemon. ssh
+starts its ProxyCommand or ProxyJump before the master detaches, so the proxy stays in the session for as
+long as the master runs.
 """
 
 import os
@@ -35,15 +35,15 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     if not (in_session and daemons):
         return in_session
     ends_of_daemons = {end for pid in daemons for end in _pipe_ends(pid)}
-    proxies = [pid for pid in in_session if _talks_only_to(pid, ends_of_daemons)]
+    proxies = [pid for pid in in_session if _is_proxy(pid, ends_of_daemons)]
     helpers = {pid for proxy in proxies for pid in processes.family(proxy)}
     return [pid for pid in in_session if pid not in helpers]
 
 
-def _talks_only_to(pid: int, other_ends: Collection[_PipeEnd]) -> bool:
-    """Return whether a process's standard input and output are both pipes to these ends."""
-    ends = _pipe_end(pid, "0"), _pipe_end(pid, "1")
-    return all(end is not None and end.opposite() in other_ends for end in ends)
+def _is_proxy(pid: int, ends_of_daemons: Collection[_PipeEnd]) -> bool:
+    """Return whether a process has pipes from and to daemons. `ssh -W` moves its output away from stdout."""
+    connected = [end for end in _pipe_ends(pid) if end.opposite() in ends_of_daemons]
+    return _pipe_end(pid, "0") in connected and any(end.is_for_writing for end in connected)
 
 
 def _pipe_ends(pid: int) -> list[_PipeEnd]:

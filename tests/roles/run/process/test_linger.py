@@ -64,6 +64,7 @@ def test_a_child_is_terminated_at_the_deadline_of_the_role(start: Start, tmp_pat
     runner, child = with_child(start, tmp_path, linger_s=600)
     runner.order(f"until {boottime_s()}")
     runner.next("stopping")
+    assert f"(process {child})" in runner.next("cut")
     assert runner.ended() == 0
     assert not is_running(child)
 
@@ -85,6 +86,13 @@ def test_a_daemon_does_not_delay_a_lock_but_runs_until_the_others_finish(
     assert f"(process {written(tmp_path / 'daemon').strip()})" in runner.next("left")
     assert runner.ended() == 0
     assert (tmp_path / "served").exists()
+
+
+def test_a_child_whose_input_a_daemon_has_inherited_is_no_daemon(start: Start) -> None:
+    runner = start(*shell("(setsid sleep 600 &) | sleep 600 &"), linger_s=1)
+    runner.go(for_s=600)
+    assert runner.next("cut").count("(process") == 1
+    assert runner.ended() == 0
 
 
 def test_a_child_that_detaches_after_the_exit_is_a_daemon(start: Start) -> None:

@@ -1,0 +1,47 @@
+"""A lock without options takes over from a dead holder, and does not wait for a live one."""
+
+import pytest
+
+from polity_cli.roles.run.acquiring import candidacy
+from polity_cli.roles.run.spec import Bounds
+from tests.proofs.simulation.runs.bugs import plan_of
+from tests.proofs.simulation.runs.plan import Incident, Kind, RunPlan
+from tests.proofs.simulation.runs.schedule import simulate
+
+pytestmark = pytest.mark.slow
+
+
+def lock(at_s, node, seconds=1.0, **options):
+    plan = RunPlan(
+        at_s, node, seconds, bounds=Bounds.of_lease(10), takes_over=True, takes_over_by_default=True
+    )
+    return plan._replace(**options)
+
+
+def order_of(*steps):
+    played = simulate(0, plan_of(*steps)._replace(ends_vacant=False, has_direct_way=True))
+    return [event.node for event in played.events if event.kind == "start"]
+
+
+@pytest.mark.parametrize("second", [lock(20, "n1"), lock(2, "n1", wait=True)], ids=["later", "waiting"])
+def test_a_lock_takes_over_from_a_dead_node_except_with_an_injected_bug(monkeypatch, second):
+    steps = lock(1, "n0", 60), Incident(3, "n0", Kind.CRASH), second._replace(wait_limit_s=30)
+    assert order_of(*steps) == ["n0", "n1"]
+    monkeypatch.setattr(candidacy, "_may_take_over", lambda spec, _: not spec.takes_over_by_default)
+    assert order_of(*steps) == ["n0"]
+
+
+@pytest.mark.parametrize(
+    ("incidents", "shipped", "injected"),
+    [((), ["n0"], ["n0", "n1"]), ((Incident(3, "n0", Kind.REPORT_FAILED),), ["n0", "n1"], ["n0"])],
+    ids=["alive", "failed"],
+)
+def test_a_lock_awaits_the_lease_only_of_a_failed_holder_except_with_an_injected_bug(
+    monkeypatch, incidents, shipped, injected
+):
+    """The holder no longer renews, so a lock that waited for a renewal would start in the end."""
+    steps = lock(1, "n0", 60), *incidents, Incident(3.5, "n0", Kind.KILL_BOTH), lock(5, "n1")
+    assert order_of(*steps) == shipped
+    is_alive = candidacy.seems_alive
+    monkeypatch.setattr(candidacy, "seems_alive", lambda *arguments: not is_alive(*arguments))
+    assert order_of(*steps) == injected
