@@ -31,7 +31,8 @@ from typing import NamedTuple
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.messages import Lease
 from polity_cli.core.consensus.tenure import Tenure, is_joint_epoch
-from polity_cli.roles.run.spec import MAX_CLOCK_RATE_RATIO, Bounds
+from polity_cli.core.operations.own_voter import running_lease
+from polity_cli.roles.run.spec import MAX_CLOCK_RATE_RATIO, Bounds, RunSpec
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
 
@@ -153,6 +154,14 @@ class HolderWatch:
 def seems_alive(session: Session, node: str | None) -> bool:
     """Return whether Serf showed the node alive at the session's last operation."""
     return any(member.name == node and member.status == MemberStatus.ALIVE for member in session.last_members)
+
+
+def gives_up_on(session: Session, spec: RunSpec, seat: str, tenure: Tenure) -> bool:
+    """Return whether a plain lock that does not wait can tell, without a query, that the seat is in use."""
+    if not spec.takes_over_by_default or spec.wait or not seems_alive(session, tenure.holder):
+        return False
+    lease = running_lease(session, seat)
+    return lease is not None and lease.term == tenure.term
 
 
 class DeadRunDetector:

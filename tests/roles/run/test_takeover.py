@@ -92,6 +92,17 @@ def elections(cluster):
     return [done for done in cluster.done if done.order.purpose is Purpose.ELECT and done.order.node == "n1"]
 
 
+@pytest.mark.parametrize(("seats", "count"), [(1, 1), (2, 0)])
+def test_a_plain_lock_does_not_try_to_take_over_from_a_live_holder(cluster, seats, count):
+    n2 = n2_holds(cluster, lease_s=600)
+    n2.elect("job#2", leased=True)
+    n2.leases.renew("job#2", 1, 600, deadline=Deadline(5))
+    spec = RunSpec("job", CommandSpec(("true",)), seats=seats, takes_over=True, takes_over_by_default=True)
+    with pytest.raises(LostElection):
+        acquire(cluster, spec)
+    assert len(elections(cluster)) == count
+
+
 def test_a_service_is_taken_over_as_soon_as_its_lease_expires(cluster):
     n2_holds(cluster, lease_s=2, renews_until_s=20)
     held = acquire(cluster, SERVICE)

@@ -24,7 +24,7 @@ from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, seems_alive
+from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, gives_up_on, seems_alive
 from polity_cli.system.clock import Deadline
 
 
@@ -162,6 +162,8 @@ class Candidacy:
 
     def _evaluate_holder(self, session: Session, spec: RunSpec, held: Tenure) -> LeaseVerdict:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
+        if gives_up_on(session, spec, spec.role, held):
+            return LeaseVerdict.STAYS
         # A renewal shows only between two readings, so keep the same watch for the whole term.
         if spec.role not in self._watches or self._watches[spec.role].term != held.term:
             self._watches[spec.role] = HolderWatch(held.term, spec.bounds)

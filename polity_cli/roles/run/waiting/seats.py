@@ -26,7 +26,7 @@ from polity_cli.core.operations.seats import Seat, Seating, read_seats, seat_nam
 from polity_cli.core.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
 from polity_cli.roles.run.run_locks import has_runner
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
-from polity_cli.roles.run.takeover import FIRST_LEASE_S
+from polity_cli.roles.run.takeover import FIRST_LEASE_S, gives_up_on
 from polity_cli.roles.run.waiting.queue import UNANSWERED_QUEUE_RETRY_S, Position, QueueView, own_address
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
 from polity_cli.system.log import logger
@@ -335,8 +335,10 @@ class Seats:
             return False
         spec = self.spec
         tenure = seat.tenure
-        if tenure is None or tenure.holder != self._node or tenure.has_had(slot_name(spec.slot)):
+        if tenure is None or tenure.has_had(slot_name(spec.slot)):
             return True
+        if tenure.holder != self._node:
+            return self._is_single_attempt or not gives_up_on(session, spec, seat.role, tenure)
         has_expired = seat.hint is not None and seat.hint.lease_term == tenure.term and not seat.hint.lease_ms
         if has_expired and spec.is_block and spec.takes_over:
             return True  # the holder may be frozen

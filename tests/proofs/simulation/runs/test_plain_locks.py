@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.roles.run import takeover
 from polity_cli.roles.run.acquiring import candidacy
 from polity_cli.roles.run.spec import Bounds
 from tests.proofs.simulation.runs.bugs import plan_of
@@ -42,6 +43,7 @@ def test_a_lock_awaits_the_lease_only_of_a_failed_holder_except_with_an_injected
     """The holder no longer renews, so a lock that waited for a renewal would start in the end."""
     steps = lock(1, "n0", 60), *incidents, Incident(3.5, "n0", Kind.KILL_BOTH), lock(5, "n1")
     assert order_of(*steps) == shipped
-    is_alive = candidacy.seems_alive
-    monkeypatch.setattr(candidacy, "seems_alive", lambda *arguments: not is_alive(*arguments))
+    is_alive = takeover.seems_alive
+    for module in (candidacy, takeover):
+        monkeypatch.setattr(module, "seems_alive", lambda *arguments: not is_alive(*arguments))
     assert order_of(*steps) == injected
