@@ -19,7 +19,7 @@ class ScriptWithTool(RunningCommand):
     """A script that exits at `exits_s`, and whose tool survives everything except SIGKILL."""
 
     def __init__(self, exits_s, stop_signal):
-        super().__init__(-1, Mock(), stop_signal)
+        super().__init__(-1, Mock(), stop_signal, session=0)
         self.pid = SCRIPT
         self.now_s = 0.0
         self.received = []

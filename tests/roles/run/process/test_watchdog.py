@@ -137,12 +137,16 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
                 ours.sendall(f"{order}\n".encode())
         return []
 
+    def send_stop_signal(_: float) -> set[int]:
+        sent.setdefault("TERM", now_s)
+        return {77}
+
     command = Mock(
         exit_pidfd=None,
         has_ended=lambda: "KILL" in sent,
         running=lambda: [] if "KILL" in sent else [77],
         may_be_cleaning_up=lambda _: False,
-        send_stop_signal=lambda _: sent.setdefault("TERM", now_s),
+        send_stop_signal=send_stop_signal,
         kill=lambda: sent.setdefault("KILL", now_s),
     )
     monkeypatch.setenv("POLITY_TERM", "")  # the watchdog sets it
