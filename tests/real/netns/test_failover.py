@@ -67,7 +67,7 @@ candidate = false
 recall = true
 takeover_delay = 5
 """
-BOUNDS = ("--check", "0.5", "--grace", "2.5", "--kill-grace", "1")
+BOUNDS = ("--check", "0.5", "--grace", "2.5", "--kill-grace", "1", "--no-take-over")
 
 
 def clock(path: Path) -> tuple[str, ...]:

@@ -21,7 +21,7 @@ from tests.real.netns.supervised_runs import SupervisedRuns, config
 HOLDERS = {"machine": "n1", "runner": "n3", "watchdog": "n4", "serf": "n5", "agent": "n6"}
 """Which process is paused on which node. Each has a role of this name; n2 waits for most of these roles."""
 GRACE_S, KILL_GRACE_S, TAKEOVER_S = 6.0, 2.0, 10.0
-BOUNDS = ("--check", "1", "--grace", f"{GRACE_S}", "--kill-grace", f"{KILL_GRACE_S}")
+BOUNDS = ("--check", "1", "--grace", f"{GRACE_S}", "--kill-grace", f"{KILL_GRACE_S}", "--no-take-over")
 ASLEEP_S = 30.0
 BUSY_S = 1.5
 """How long the judge excuses a command after its machine has woken up: less than the kill grace."""
