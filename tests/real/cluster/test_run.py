@@ -352,7 +352,7 @@ def test_other_nodes_wait_for_processes_that_could_not_be_killed(
     n1, n2, _ = nodes.nodes
     left = tmp_path / "left"
     text = f"{sudo} sh -c 'echo $$ >{left}; exec sleep 60' >&- 2>&- & until [ -s {left} ]; do :; done"
-    line = ("job", *TIGHT, "--new-privileges", "--", "/bin/sh", "-c", text)
+    line = ("job", *TIGHT, "--linger", "0", "--new-privileges", "--", "/bin/sh", "-c", text)
     with running(n1, *line, user=(*tty, *AS_NOBODY)) as run:
         code, _, err = end(run)
     try:

@@ -43,6 +43,7 @@ from tests.support.commands import environment
 from tests.support.edits import edit
 
 LOCK = RunSpec("job", CommandSpec(("true",)))
+HALTING = LOCK._replace(keep=True, releases_on_success=True)
 LEASE_S = Bounds().lease_s
 WITH_SURVIVORS = Ended(137, may_run_on=True)
 
@@ -154,6 +155,23 @@ def holder_is_killed(cluster, work, *, has_term=True):
     abandoned_roles.release_abandoned(cluster.session("n1"), cluster.settings("n1"))
 
 
+def command_halts(cluster, ended):
+    with new_run(cluster, spec=HALTING) as run:
+        run.release(run.acquire(), ended)
+    cluster.session("n2").recall("job")
+
+
+def halting_run_is_killed(cluster, *, has_ended):
+    work = Mock(RunWork, run=Mock(side_effect=SystemExit))
+    with new_run(cluster, spec=HALTING, work=work) as run:
+        with pytest.raises(SystemExit):
+            run.execute()
+        if has_ended:
+            run.lock.note_idle()  # as its watchdog does
+    abandoned_roles.release_abandoned(cluster.session("n1"), cluster.settings("n1"))
+    cluster.session("n2").recall("job")
+
+
 def block_is_killed_while_waiting(cluster):
     recall_from_n2(cluster)
     fail_next(cluster, "leases")
@@ -213,6 +231,8 @@ def operator_unblocks(cluster):
 SURVIVORS = partial(command_ends, ended=WITH_SURVIVORS)
 ENDED = partial(command_ends, ended=Ended(0))
 MUST_WAIT = {
+    "survivors, halted": partial(command_halts, ended=WITH_SURVIVORS),
+    "killed, halted": partial(halting_run_is_killed, has_ended=False),
     "drained": drained_winner,
     "gives up": winner_gives_up_while_waiting,
     "ineligible": winner_becomes_ineligible_while_waiting,
@@ -239,6 +259,8 @@ NEED_NOT_WAIT = {
     "ended, recalled": partial(ENDED, is_recalled=True),
     "ended, kept": partial(ENDED, keep=True),
     "ended, no Serf": partial(ENDED, has_serf=False),
+    "ended, halted": partial(command_halts, ended=Ended(1)),
+    "stopped by the watchdog, halted": partial(halting_run_is_killed, has_ended=True),
     "killed block": partial(holder_is_killed, work=BlockSpec()),
     "resign by the watchdog": lambda cluster: resign(cluster, "--released", "--term=1"),
     "service stops": service_stops,
@@ -273,6 +295,10 @@ BUGS = [
     ("ended, recalled", HeldRole.release, "if released:", "if False:"),
     ("survivors, kept", Releaser.after_work, "if not ended.may_run_on:", "if True:"),
     ("ended, kept", Releaser.after_work, "held.note_end()", "pass"),
+    ("survivors, halted", Releaser._halt, "if has_ended:", "if True:"),
+    ("ended, halted", Releaser._halt, "held.note_end()", "pass"),
+    ("killed, halted", abandoned_roles._halt, "has_ended and ", ""),
+    ("stopped by the watchdog, halted", abandoned_roles._halt, "has_ended and ", "False and "),
     ("survivors, no Serf", Releaser._release, "if released:", "if True:"),
     ("ended, no Serf", Releaser._release, "held.note_end()", "pass"),
     ("killed command", abandoned_roles._recall, "released=released", "released=True"),
