@@ -72,7 +72,7 @@ def ask_for_halts(session: Session, tenures: Mapping[str, Tenure]) -> dict[str, 
 
 
 def _may_be_halted(session: Session, tenure: Tenure) -> bool:
-    if tenure.is_vacant or tenure.is_paused or tenure.is_of_a_run:
+    if tenure.is_vacant or tenure.is_paused or tenure.is_pinned or tenure.is_of_a_run:
         return False
     return not gone_word(tenure, session.last_members)
 

@@ -8,6 +8,7 @@ from polity_cli.core.voter.database import LedgerDb
 from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.monitoring.reports import inspector
 from polity_cli.monitoring.reports.store import ReportStore
+from polity_cli.roles.run.halts import halt_topics
 from polity_cli.roles.run.holding.known_locks import lock_topics
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.system.stop import Stop
@@ -73,6 +74,7 @@ class Reporting:
             for node in sorted(self.boards.keys() & set(nodes)):
                 self._environment.machines.answering = node
                 topics = self.boards[node].topics | lock_topics(self._environment.settings(node), node)
+                topics |= halt_topics(self._environment.settings(node), node)
                 answers.append((node, decode(encode(topics[body["topic"]].answer(body)))))
 
         self._net.call_at(self._net.now_s + _WAY_S, answer)
