@@ -1,4 +1,4 @@
-"""Defines what the agent's loop (`daemon.py`) needs from locks, jobs, services and monitoring.
+"""Defines what `daemon.py` and `node_agent.py` need from locks, jobs, services and monitoring.
 
 `components.py` is the only implementation. No method has a default, so no safety check can be left out.
 """
