@@ -18,7 +18,7 @@ SECRET_BYTES = 16
 _CURVE = "prime256v1"
 _MAKE_CERTIFICATE = (
     f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:{_CURVE} -nodes -days 36500 -subj /CN=polity "
-    "-keyout -"
+    "-keyout /proc/self/fd/1"  # LibreSSL would take "-" as the name of a file
 )
 _READ_BUFFER_BYTES = 16 << 10
 """The payload of the largest TLS record."""

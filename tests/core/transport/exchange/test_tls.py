@@ -1,5 +1,6 @@
 """The certificates of agents."""
 
+import shutil
 import ssl
 from contextlib import suppress
 
@@ -30,6 +31,19 @@ def test_a_client_with_an_older_version_of_tls_is_refused():
     client.minimum_version = client.maximum_version = ssl.TLSVersion.TLSv1_2
     with pytest.raises(ssl.SSLError, match="PROTOCOL"):
         certificate_of(server_context()[0], client)
+
+
+def test_an_openssl_that_takes_a_dash_for_a_file_name_leaves_no_key_on_disk(tmp_path, monkeypatch):
+    """LibreSSL opens the value of -keyout as it is."""
+    real = shutil.which("openssl")
+    program = tmp_path / "openssl"
+    script = f'for word; do shift; [ "$word" = - ] && word=./-; set -- "$@" "$word"; done; exec {real} "$@"'
+    program.write_text(f"#!/bin/sh\n{script}\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    server_context()
+    assert list(tmp_path.iterdir()) == [program]
 
 
 def test_an_openssl_failure_is_reported_with_its_output(tmp_path, monkeypatch):
