@@ -18,7 +18,14 @@ from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.time_zone import ZONE_FILE
 from polity_cli.system.clock import time
 
-_FIELDS = ("minute", "hour", "day-of-month", "month", "day-of-week")
+_FIELDS = {
+    "minute": (0, 59),
+    "hour": (0, 23),
+    "day-of-month": (1, 31),
+    "month": (1, 12),
+    "day-of-week": (0, 7),
+}
+"""The fields of a schedule, each with its lowest and highest value."""
 _ALIASES = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
@@ -224,15 +231,11 @@ def schedule_of(line: str, option: str = "--slot") -> str:
     # A range may end with Sunday, though that is 0: sat-sun.
     fields[-1] = _RANGE_TO_SUNDAY.sub(r"\1-7", fields[-1])
     for index, (name, field) in enumerate(zip(_FIELDS, fields, strict=True)):
-        alone = ["*"] * len(_FIELDS)
-        alone[index] = field
-        try:
-            CronSim(" ".join(alone), current_datetime(UTC))
-        except CronSimError:
+        if not _is_valid(name, field):
             raise BadInput(
                 f"{line!r} is not a cron schedule: {line.split()[index]!r} is not a valid {name}",
-                hint=_field_hint(field) or hint,
-            ) from None
+                hint=_field_hint(name, field) or hint,
+            )
     return " ".join(fields)
 
 
@@ -243,14 +246,27 @@ def _never_runs_error(line: str) -> BadInput:
     )
 
 
-def _field_hint(field: str) -> str | None:
+def _field_hint(name: str, field: str) -> str | None:
     if "~" in field:
         return "random times are not supported, because the schedule must be the same on all nodes"
-    if re.fullmatch(r"\w+-\w+(/\d+)?", field):
-        return "a range must be ascending; split one that wraps around, for example 22-23,0-2"
-    if re.search(r"[A-Za-z]{4}", field):
-        return "names of days and months have three letters: mon, jan"
+    if name in ("month", "day-of-week") and re.search(r"[A-Za-z]{4}", field):
+        return "names of days and months have three letters: mon-fri, jan"
+    lowest, highest = _FIELDS[name]
+    values = re.findall(r"\w+", re.sub(r"/\w*", "", field))
+    if any(value.isdecimal() and not lowest <= float(value) <= highest for value in values):
+        return f"the {name} must be between {lowest} and {highest}"
+    for first, last in re.findall(r"(\w+)-(\w+)", field):
+        if _is_valid(name, f"{last}-{first}") and not _is_valid(name, f"{first}-{last}"):
+            return "a range must be ascending; split one that wraps around, for example 22-23,0-2"
     return None
+
+
+def _is_valid(name: str, field: str) -> bool:
+    try:
+        CronSim(" ".join(field if other == name else "*" for other in _FIELDS), current_datetime(UTC))
+    except CronSimError:
+        return False
+    return True
 
 
 def _load_zone_file(path: str) -> ZoneInfo:

@@ -106,7 +106,12 @@ def test_later_times_have_later_slots() -> None:
     [
         ("", "it has 0 fields", "0 3 * * *"),
         ("0 3 * * * root", "it has 6 fields", "0 3 * * *"),
-        ("61 * * * *", "'61' is not a valid minute", "0 3 * * *"),
+        ("61 * * * *", "'61' is not a valid minute", "between 0 and 59"),
+        ("0-60/5 * * * *", "'0-60/5' is not a valid minute", "between 0 and 59"),
+        ("0 3 0-15 * *", "'0-15' is not a valid day-of-month", "between 1 and 31"),
+        ("0-30/0 * * * *", "'0-30/0' is not a valid minute", "0 3 * * *"),
+        ("0 1,22-2 * * *", "'1,22-2' is not a valid hour", "22-23,0-2"),
+        ("0 3 * * Monday-Friday", "is not a valid day-of-week", "three letters: mon-fri"),
         ("~ 3 * * *", "'~' is not a valid minute", "random"),
         ("0 22-2 * * *", "'22-2' is not a valid hour", "22-23,0-2"),
         ("0 3 * * fri-mon", "'fri-mon' is not a valid day-of-week", "split one that wraps"),
