@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from ssl import SSLContext
 
 from polity_cli.devcluster import wait_for
 from polity_cli.roles.watch.outbox import Outbox, RoleChange
@@ -80,20 +81,26 @@ class Receiver:
 
 
 @contextmanager
-def receiver(answer: Callable[[Request], int] = lambda request: 204) -> Iterator[Receiver]:
+def receiver(
+    answer: Callable[[Request], int] = lambda request: 204,
+    *,
+    body: bytes = b"",
+    tls: SSLContext | None = None,
+) -> Iterator[Receiver]:
     server = Receiver(answer)
 
     class Handler(BaseHTTPRequestHandler):
         def _respond(self) -> None:
-            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            request = Request(self.path, dict(self.headers), body)
+            length = int(self.headers.get("Content-Length", 0))
+            request = Request(self.path, dict(self.headers), self.rfile.read(length))
             server.requests.append(request)
             code = server.answer(request)
             self.send_response(code)
             if 300 <= code < 400:
                 self.send_header("Location", "/elsewhere")
-            self.send_header("Content-Length", "0")
+            self.send_header("Content-Length", str(len(body)))
             self.end_headers()
+            self.wfile.write(body)
 
         do_POST = do_GET = _respond
 
@@ -102,6 +109,8 @@ def receiver(answer: Callable[[Request], int] = lambda request: 204) -> Iterator
 
     http = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     http.daemon_threads = True
+    if tls:
+        http.socket = tls.wrap_socket(http.socket, server_side=True)
     server.port = http.server_address[1]
     thread = threading.Thread(target=http.serve_forever, args=(0.1,), daemon=True)
     thread.start()

@@ -1,35 +1,27 @@
 """Delivers messages to the URL or command in the [notify] section, and calls the heartbeat URL.
 
-Delivery errors appear in logs and in the node's status report. URLs often contain secrets, so an error never
-includes part of the URL or of the response, which might repeat it. This module uses `urllib`, which is
-sufficient, because the Debian package is installed without `requests`.
+Delivery errors appear in logs and in the node's status report, so they never include a part of the URL.
 """
 
 import json
 import os
-import ssl
-from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from http.client import HTTPException
-from urllib.error import URLError
-from urllib.parse import unquote_to_bytes, urlsplit
-from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
 
 from polity_cli.core.config.environment import unquoted
 from polity_cli.core.config.file import read_text
 from polity_cli.core.config.notify import URL_HINT, NotifySettings, is_url
 from polity_cli.monitoring.notify.message import Message, for_chat
+from polity_cli.roles.watch.http_client import BoundedRequests, post
 from polity_cli.roles.watch.sinks import CommandSink, DeliveryFailed
-from polity_cli.roles.watch.webhook import BoundedRequests, retry_after_s
-from polity_cli.system.clock import time
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
-from polity_cli.version import __version__
 
 _PLAIN_TEXT_TYPE = "text/plain; charset=utf-8"
 _MAY_MEAN_TOO_LONG = (400, 413, 422)
 """Only 413 means "too long", but chat services reject a long text like any other invalid field."""
+_UNKNOWN_CHECK = b"OK (not found)"
+"""The answer of Healthchecks, with status 200, to a heartbeat that it ignores."""
 
 
 class _MayBeTooLong(DeliveryFailed):
@@ -75,9 +67,12 @@ class Channel:
 
     def call_heartbeat_url(self) -> None:
         """Send a request to the heartbeat URL."""
-        url = self._settings.heartbeat_url
-        path = self._settings.heartbeat_url_file
-        self._heartbeats.call(lambda: self._post(url or read_url(path), "", _PLAIN_TEXT_TYPE))
+        self._heartbeats.call(self._post_heartbeat)
+
+    def _post_heartbeat(self) -> None:
+        url = self._settings.heartbeat_url or read_url(self._settings.heartbeat_url_file)
+        if self._post(url, "", _PLAIN_TEXT_TYPE, read_bytes=len(_UNKNOWN_CHECK)) == _UNKNOWN_CHECK:
+            raise DeliveryFailed('the receiver answered "OK (not found)": it has no check with this URL')
 
     def _run_command(self, command: str, message: Message) -> None:
         variables = {
@@ -93,29 +88,17 @@ class Channel:
         except OSError as error:
             raise DeliveryFailed(f"cannot start the command: {error.strerror}") from error
 
-    def _post(self, url: str, body: str, content_type: str) -> None:
-        headers = {"Content-Type": content_type, "User-Agent": f"polity/{__version__}"}
-        parts = urlsplit(url)
-        login, _, server = parts.netloc.rpartition("@")
-        if login:
-            headers["Authorization"] = f"Basic {b64encode(unquote_to_bytes(login)).decode()}"
-        opener = OpenerDirector()  # omits the redirect handler, which could contact other servers
-        for handler in (ProxyHandler(), HTTPHandler(), HTTPSHandler(), UnknownHandler()):
-            opener.add_handler(handler)
-        try:
-            request = Request(parts._replace(netloc=server).geturl(), body.encode(), headers)
-            with opener.open(request, timeout=self._settings.timeout_s) as response:
-                code = response.status
-                pause = response.headers.get("Retry-After", "")
-        except (OSError, HTTPException, ValueError) as error:
-            raise DeliveryFailed(f"cannot reach the receiver: {_reason(error)}") from None
+    def _post(self, url: str, body: str, content_type: str, *, read_bytes: int = 0) -> bytes:
+        headers = {"Content-Type": content_type}
+        timeout_s = self._settings.timeout_s
+        code, pause_s, start = post(url, body.encode(), headers, timeout_s=timeout_s, read_bytes=read_bytes)
         if 200 <= code < 300:
-            return
+            return start
         why = f"the receiver returned HTTP {code}"
         if 300 <= code < 400:
             why += ", and polity does not follow redirects"
         failure = _MayBeTooLong if code in _MAY_MEAN_TOO_LONG else DeliveryFailed
-        raise failure(why, retry_after_s(pause, time()))
+        raise failure(why, pause_s)
 
 
 @contextmanager
@@ -143,21 +126,3 @@ def read_url(path: str | None) -> str:
     if not is_url(url):
         raise DeliveryFailed(f"{path} must contain only a URL: {URL_HINT}")
     return url
-
-
-def _reason(error: object) -> str:
-    """Describe why a request failed, without revealing any part of the URL."""
-    match error:
-        case URLError():
-            return _reason(error.reason)
-        case ssl.SSLCertVerificationError():
-            return "its certificate has expired, is for another name, or is not trusted (see ca-certificates)"
-        case ssl.SSLError():
-            return "the TLS handshake failed"
-        case TimeoutError():
-            return "no answer within timeout_s"
-        case OSError(strerror=str(text)):
-            return text
-        case HTTPException():
-            return "its response is not valid HTTP"
-    return "its host name is invalid, or the proxy refuses it"

@@ -203,7 +203,8 @@ def for_chat(text: str) -> str:
     """Escape mentions and links for chat services.
 
     Slack's <!channel> is HTML-escaped. Mattermost's @channel and [label](link) are broken with a zero-width
-    space. User names start with a letter, so an @ before a digit is left alone, and a unit name such as
-    postgresql@15-main can still be copied.
+    space. Mattermost sees no mention within a word, so a unit name such as wg-quick@wg0 can still be copied.
+    Discord may see its two mentions of a whole channel there.
     """
-    return re.sub(r"@(?!\d)|\](?=\()", "\\g<0>\u200b", escape(text, quote=False))
+    mention_or_link = r"(?<![A-Za-z0-9])@(?!\d)|@(?=(?:everyone|here)\b)|\](?=\()"
+    return re.sub(mention_or_link, "\\g<0>\u200b", escape(text, quote=False))

@@ -23,12 +23,12 @@ from polity_cli.core.transport.endpoint import peers_of
 from polity_cli.core.transport.news import ANY_ROLE
 from polity_cli.core.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.core.wire import codec
-from polity_cli.errors import PolityError, SerfError, Unfit
+from polity_cli.errors import PolityError, SerfError
 from polity_cli.roles.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.roles.watch.outbox import Outbox
 from polity_cli.roles.watch.poller import Ask, Poller, WakeUp, ask_quorum
 from polity_cli.roles.watch.sinks import CommandSink, LineSink, Sink, SinkClosed
-from polity_cli.roles.watch.webhook import WebhookSink, import_requests
+from polity_cli.roles.watch.webhook import WebhookSink
 from polity_cli.serf.follow import Change
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger, occurrence
@@ -182,10 +182,6 @@ class AgentWatcher(threading.Thread):
     def run(self) -> None:
         settings, plan, stop = self._settings, self._settings.watch, self._stop_requested
         assert plan is not None
-        if plan.webhook is not None:
-            # Import now: Serf may be down for a long time, and an upgrade may replace the files meanwhile.
-            with suppress(Unfit):  # `run_watcher` raises it again
-                import_requests()
         last_error = ""
         while not stop.is_set():
             try:

@@ -2,13 +2,14 @@
 
 import json
 import threading
+from contextlib import nullcontext
 
 import pytest
 
 from polity_cli.core.config.notify import NotifySettings
 from polity_cli.monitoring.notify.channel import Channel
 from polity_cli.monitoring.notify.journal import Incident
-from polity_cli.monitoring.notify.message import compose_versions
+from polity_cli.monitoring.notify.message import compose_versions, for_chat
 from polity_cli.roles.watch.sinks import DeliveryFailed
 from polity_cli.system.stop import Stop
 from tests.project.docs.command_lines import ROOT
@@ -46,6 +47,25 @@ def test_a_name_cannot_trigger_a_chat_mention_and_500_problems_fit_into_one_mess
     assert not any(it in text for it in ("<!", "@all", "](", "\nBcc"))
     assert all(it in text for it in ("postgresql@15-main", "polity status --all", "Open problems: 500"))
     assert len(text.encode()) < 4096
+
+
+@pytest.mark.parametrize("text", ["journalctl -u wg-quick@wg0", "polity-service@web", "ssh root@db1"])
+def test_a_command_can_be_copied_from_a_chat(text):
+    assert for_chat(text) == text
+
+
+@pytest.mark.parametrize("text", ["@bob", "a @bob", "a-@bob", "a.@bob", "_@bob", "a@everyone", "a@here"])
+def test_whatever_a_chat_takes_for_a_mention_is_broken(text):
+    assert "@\u200b" in for_chat(text)
+
+
+@pytest.mark.parametrize("body", [b"OK", b"OK (rate limited)", b"", b"OK (not found)"])
+def test_a_heartbeat_fails_if_the_monitor_does_not_know_the_check(body):
+    with receiver(lambda _: 200, body=body) as server:
+        channel = Channel(NotifySettings(exec="true", heartbeat_url=server.url), "n1", Stop())
+        with pytest.raises(DeliveryFailed, match="no check") if b"not found" in body else nullcontext():
+            channel.call_heartbeat_url()
+    assert len(server.requests) == 1
 
 
 def test_a_name_adds_no_header_and_no_line_to_a_mail(tmp_path):

@@ -27,7 +27,7 @@ from tests.real.hosts.package import run
 _WAIT_LIMIT_S = 300
 _BASE = (
     "systemd-sysv,dbus,libpam-systemd,iproute2,procps,tzdata,"
-    "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client"
+    "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,python3-requests"
 )
 # These would work on the kernel, which the hosts share with this machine.
 _MASKED = (

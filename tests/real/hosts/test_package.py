@@ -101,7 +101,7 @@ def test_the_package_has_the_files_for_resource_priority(package):
 
 def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, tmp_path):
     run("dpkg-deb", "--extract", package, tmp_path)
-    code = "import sys; sys.modules.update(cronsim=None, requests=None); from polity_cli.cli import main"
+    code = "import sys; sys.modules.update(cronsim=None); from polity_cli.cli import main"
     modules = tmp_path / "usr/lib/python3/dist-packages"
     run("env", "-C", modules, sys.executable, "-c", f"{code}; main.main()", "--help")
 

@@ -28,7 +28,10 @@ from tests.support.needs import demand
 
 pytestmark = [pytest.mark.release, pytest.mark.alone, pytest.mark.timeout(3600)]
 IMAGE = ROOT / "build/machines"
-BASE_PACKAGES = "serf,iproute2,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client"
+BASE_PACKAGES = (
+    "serf,iproute2,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,"
+    "python3-requests"
+)
 OVERRIDE = b"""
 services:
   node:

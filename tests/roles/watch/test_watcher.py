@@ -201,21 +201,6 @@ def test_an_agents_watcher_waits_for_serf_and_logs_that_once(roles, tmp_path, mo
         thread.join()
 
 
-def test_an_agents_watcher_imports_requests_before_serf_answers(roles, monkeypatch, caplog):
-    """An upgrade may replace the library's files while the watcher waits."""
-    imports = []
-    monkeypatch.setattr("polity_cli.roles.watch.watcher.import_requests", lambda: imports.append("requests"))
-    roles.cluster.serf_errors += [SerfUnreachable("no Serf agent answers")]
-    plan = WatchSettings(webhook="http://127.0.0.1:1/", secret_file="secret")
-    stop = Stop()
-    thread = AgentWatcher(roles.cluster.settings("n2")._replace(watch=plan), stop)
-    thread.start()
-    until(lambda: caplog.messages, "the error")
-    stop.set()
-    thread.join()
-    assert imports == ["requests"]
-
-
 def test_a_watcher_that_fails_waits_for_its_subscription_to_disconnect(roles, monkeypatch):
     disconnected = []
 

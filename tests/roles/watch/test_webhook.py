@@ -7,8 +7,6 @@ import json
 import os
 import runpy
 import socket
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,12 +16,13 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.errors import BadInput, Unfit
-from polity_cli.roles.watch import webhook
+from polity_cli.errors import BadInput
+from polity_cli.roles.watch import http_client
 from polity_cli.roles.watch.delivery import DeliveryWorker
+from polity_cli.roles.watch.http_client import retry_after_s
 from polity_cli.roles.watch.outbox import Outbox, RoleChange
 from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
-from polity_cli.roles.watch.webhook import WebhookSink, idempotency_key, read_secret, retry_after_s
+from polity_cli.roles.watch.webhook import WebhookSink, idempotency_key, read_secret
 from polity_cli.system.stop import Stop
 from tests.proofs.simulator.source import replace_source
 from tests.support.shapes import mismatches
@@ -84,12 +83,6 @@ def test_the_sample_receiver_accepts_each_signed_change_once(
             sink.deliver(change(term=3))
         server.shutdown()
     assert capsys.readouterr().out == f"{idempotency_key(change())} n1\n"
-
-
-def test_without_the_library_the_error_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "requests", None)
-    with pytest.raises(Unfit, match="need the Python library requests"):
-        WebhookSink("http://localhost", "secret", timeout_s=1, stop=Stop())
 
 
 def test_each_try_has_the_same_body_and_key_and_a_new_time_stamp(tmp_path: Path, monkeypatch) -> None:
@@ -156,7 +149,7 @@ def test_without_an_answer_in_time_the_delivery_failed(tmp_path: Path) -> None:
         return 204
 
     with receiver(hang) as server:
-        with pytest.raises(DeliveryFailed, match="timed out"):
+        with pytest.raises(DeliveryFailed, match="no answer"):
             sink_of(server, tmp_path, timeout_s=0.2).deliver(change())
         released.set()
         # A slow answer within the limit counts.
@@ -217,7 +210,7 @@ def test_a_long_answer_is_not_read(tmp_path: Path) -> None:
 def test_an_answer_that_arrives_byte_by_byte_times_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(webhook, "CONNECT_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(http_client, "CONNECT_TIMEOUT_S", 0.2)
     over = threading.Event()
 
     def drip(caller: socket.socket) -> None:
@@ -235,13 +228,13 @@ def test_an_answer_that_arrives_byte_by_byte_times_out(
 def test_the_number_of_hanging_requests_is_limited(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     released = threading.Event()
     sink = plain_sink("http://127.0.0.1:1/", tmp_path, timeout_s=0.01)
-    monkeypatch.setattr(webhook, "CONNECT_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(http_client, "CONNECT_TIMEOUT_S", 0.01)
     started: list[int] = []
 
-    def hang(change: RoleChange) -> webhook._WebhookAnswer:
+    def hang(change: RoleChange) -> http_client.HttpAnswer:
         started.append(1)
         released.wait(20)
-        return webhook._WebhookAnswer(204, 0)
+        return http_client.HttpAnswer(204, 0, b"")
 
     monkeypatch.setattr(sink, "_post", hang)
     for _ in range(4):
@@ -365,22 +358,3 @@ def test_a_missing_or_short_secret_is_an_error(tmp_path: Path, text: str | None,
     with pytest.raises(BadInput, match=message) as caught:
         read_secret(str(path))
     assert "openssl rand" in caught.value.hint
-
-
-# Imports.
-
-
-def test_the_optional_library_requests_is_needed_only_for_a_webhook(tmp_path: Path) -> None:
-    program = (
-        "import sys\n"
-        "from polity_cli.agent import components, daemon\n"
-        "from polity_cli.cli.roles import watch as command\n"
-        "from polity_cli.roles.watch.webhook import WebhookSink\n"
-        "print('requests' in sys.modules)\n"
-        "WebhookSink('http://127.0.0.1:1/', sys.argv[1], timeout_s=1, stop=None)\n"
-        "print('requests' in sys.modules)\n"
-    )
-    done = subprocess.run(
-        [sys.executable, "-c", program, secret_file(tmp_path)], capture_output=True, text=True, check=True
-    )
-    assert done.stdout.split() == ["False", "True"]

@@ -1,0 +1,145 @@
+"""Posts to the receivers of webhooks and notifications.
+
+A URL often contains a secret, so no error includes a part of the URL or of the response, which might repeat
+it. Redirects are not followed, because the body would go to a server that the user did not name.
+"""
+
+import ssl
+from collections.abc import Callable, Iterator, Mapping
+from concurrent import futures
+from email.utils import parsedate_to_datetime
+from http.client import HTTPException
+from typing import Any, NamedTuple, TypeVar
+from urllib.parse import unquote_to_bytes, urlsplit
+
+import requests
+from requests.adapters import HTTPAdapter
+
+from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
+from polity_cli.system.clock import time
+from polity_cli.system.stop import Stop
+from polity_cli.system.threads import run_in_thread
+from polity_cli.version import __version__
+
+CONNECT_TIMEOUT_S = 5.0
+"""Long enough for TCP to retransmit a lost SYN twice."""
+_MAX_UNFINISHED_REQUESTS = 4
+
+T = TypeVar("T")
+
+
+class HttpAnswer(NamedTuple):
+    """The status code of a response, the seconds of its `Retry-After`, and the start of its body."""
+
+    code: int
+    pause_s: float
+    start: bytes
+
+
+class _MachineCertificates(HTTPAdapter):
+    """Trusts what OpenSSL trusts, instead of the list that comes with `requests`, which lacks private CAs."""
+
+    def cert_verify(self, conn: Any, url: str, verify: bool | str, cert: Any) -> None:
+        super().cert_verify(conn, url, verify, cert)  # type: ignore[no-untyped-call]
+        if verify is True:  # otherwise it is the path in REQUESTS_CA_BUNDLE
+            paths = ssl.get_default_verify_paths()
+            conn.ca_certs, conn.ca_cert_dir = paths.cafile, paths.capath
+
+
+def post(
+    url: str, body: bytes, headers: Mapping[str, str], *, timeout_s: float, read_bytes: int = 0
+) -> HttpAnswer:
+    """Send one request, and read at most `read_bytes` of the response's body. Raises DeliveryFailed."""
+    try:
+        # No connection pool: messages are so rare that an idle connection would time out in between.
+        with requests.Session() as session:
+            session.mount("https://", _MachineCertificates())
+            with session.post(
+                url,
+                data=body,
+                headers={"User-Agent": f"polity/{__version__}", **headers},
+                auth=_login_in(url),
+                timeout=timeout_s,
+                allow_redirects=False,
+                stream=True,
+            ) as response:
+                start = next(response.iter_content(read_bytes), b"") if read_bytes else b""
+                pause_s = retry_after_s(response.headers.get("Retry-After", ""), time())
+                return HttpAnswer(response.status_code, pause_s, start)
+    except (OSError, ValueError) as error:  # these include the errors of `requests`
+        through = " through the proxy" if isinstance(error, requests.exceptions.ProxyError) else ""
+        raise DeliveryFailed(f"cannot reach the receiver{through}: {_reason(error)}") from None
+
+
+def _login_in(url: str) -> Any:
+    """Return the URL's login for `auth=`. It is never None, or `requests` would send one from ~/.netrc."""
+    parts = urlsplit(url)
+    if parts.username is None:
+        return lambda request: request
+    return unquote_to_bytes(parts.username), unquote_to_bytes(parts.password or "")
+
+
+def _reason(error: BaseException) -> str:
+    """Describe why a request failed. Only the system's own errors are quoted: the others repeat the URL."""
+    for cause in _causes(error):
+        match cause:
+            case ssl.SSLCertVerificationError():
+                # After the comma, OpenSSL names the host.
+                return f"its certificate was rejected: {cause.verify_message.partition(',')[0]}"
+            case ssl.SSLError():
+                return f"the TLS handshake failed: {(cause.reason or 'no answer').replace('_', ' ').lower()}"
+            case TimeoutError():
+                return "no answer within the timeout"
+            case OSError(strerror=str(text)):
+                return text
+            case HTTPException():
+                return "its response is not valid HTTP"
+            case OSError(args=[str(text)]) if text.startswith(("Tunnel connection", "Could not find")):
+                return text  # the proxy's refusal, or a missing REQUESTS_CA_BUNDLE
+    if isinstance(error, requests.exceptions.SSLError):
+        return "its certificate was rejected: Hostname mismatch"  # some versions of urllib3 compare the names
+    return "the URL or the proxy setting is invalid"
+
+
+def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    while error is not None:
+        yield error
+        error = error.__cause__ or error.__context__
+
+
+def retry_after_s(header: str, now_s: float) -> float:
+    """Parse a `Retry-After` header, a number or a date, into seconds. Return 0 if it is invalid."""
+    if header.isascii() and header.isdigit():
+        return float(header)
+    try:
+        return max(0.0, parsedate_to_datetime(header).timestamp() - now_s)
+    except (ValueError, OverflowError):
+        return 0.0
+
+
+class BoundedRequests:
+    """Limits the total duration of each request to one receiver. `receiver` is its name in errors."""
+
+    def __init__(self, receiver: str, timeout_s: float, stop: Stop) -> None:
+        self._receiver = receiver
+        self._timeout_s = timeout_s
+        self._stop_requested = stop
+        self._unfinished: list[futures.Future[Any]] = []
+
+    def call(self, post: Callable[[], T]) -> T:
+        """Return `post()`, subject to the timeout. Raises DeliveryFailed and DeliveryStopped."""
+        self._unfinished = [request for request in self._unfinished if not request.done()]
+        if len(self._unfinished) >= _MAX_UNFINISHED_REQUESTS:
+            raise DeliveryFailed(
+                f"{self._receiver}: {_MAX_UNFINISHED_REQUESTS} earlier requests have not finished yet"
+            )
+        # The time-outs of a socket limit neither the DNS lookup nor an answer that arrives byte by byte. So
+        # the request runs in a thread, which can be abandoned.
+        request = run_in_thread("webhook request", post)
+        self._unfinished.append(request)
+        is_stopped = self._stop_requested.wait(CONNECT_TIMEOUT_S + self._timeout_s, until=request)
+        if not request.done():
+            if is_stopped:
+                raise DeliveryStopped
+            raise DeliveryFailed(f"{self._receiver}: no answer for {self._timeout_s:g} s")
+        return request.result()

@@ -1,0 +1,90 @@
+"""Webhooks and notifications trust the same certificates, use the same proxies, and give the same reasons."""
+
+import os
+import ssl
+import subprocess
+
+import pytest
+
+from polity_cli.core.config.notify import NotifySettings
+from polity_cli.monitoring.notify.channel import Channel
+from polity_cli.roles.watch.sinks import DeliveryFailed
+from polity_cli.roles.watch.webhook import WebhookSink
+from polity_cli.system.stop import Stop
+from tests.support.watching import change, receiver, secret_file
+
+
+@pytest.fixture(params=["webhook", "notification"])
+def send(request, tmp_path, monkeypatch):
+    for name in list(os.environ):
+        if name.upper().endswith(("_PROXY", "_CA_BUNDLE", "SSL_CERT_FILE", "SSL_CERT_DIR")):
+            monkeypatch.delenv(name)
+
+    def send_to(url):
+        if request.param == "webhook":
+            WebhookSink(url, secret_file(tmp_path), timeout_s=20, stop=Stop()).deliver(change())
+        else:
+            Channel(NotifySettings(exec="true", heartbeat_url=url), "n1", Stop()).call_heartbeat_url()
+
+    return send_to
+
+
+def private_certificate(folder, name="IP:127.0.0.1"):
+    """Write certs/own.pem in the form of a machine's certificate directory, and return a server's context."""
+    (folder / "certs").mkdir()
+    make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=test"
+    script = f"{make} -addext subjectAltName={name} -keyout key -out certs/own.pem && openssl rehash certs"
+    subprocess.run(script, shell=True, cwd=folder, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(folder / "certs/own.pem", folder / "key")
+    return context
+
+
+@pytest.mark.parametrize(
+    ("variable", "path"),
+    [("SSL_CERT_DIR", "certs"), ("SSL_CERT_FILE", "certs/own.pem"), ("REQUESTS_CA_BUNDLE", "certs/own.pem")],
+)
+def test_a_certificate_is_trusted_once_the_machine_has_it(send, tmp_path, monkeypatch, variable, path):
+    with receiver(tls=private_certificate(tmp_path)) as server:
+        url = server.url.replace("http", "https")
+        with pytest.raises(DeliveryFailed, match=r"its certificate was rejected: self.signed certificate$"):
+            send(url)
+        monkeypatch.setenv(variable, str(tmp_path / path))
+        send(url)
+    assert len(server.requests) == 1
+
+
+def test_a_certificate_for_another_name_is_the_reason(send, tmp_path, monkeypatch):
+    with receiver(tls=private_certificate(tmp_path, "DNS:other.example")) as server:
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "certs/own.pem"))
+        with pytest.raises(DeliveryFailed, match=r"its certificate was rejected: [\w ]+ mismatch$"):
+            send(server.url.replace("http", "https"))
+
+
+def test_a_server_without_tls_is_the_reason(send):
+    with receiver() as server, pytest.raises(DeliveryFailed, match=r"the TLS handshake failed: \w"):
+        send(server.url.replace("http", "https"))
+
+
+def test_the_proxy_is_used_except_for_the_hosts_in_no_proxy(send, monkeypatch):
+    with receiver() as server, receiver() as proxy:
+        for name in ("http_proxy", "https_proxy"):
+            monkeypatch.setenv(name, f"http://127.0.0.1:{proxy.port}")
+        send(server.url)
+        with pytest.raises(DeliveryFailed, match="through the proxy: Tunnel connection failed: 501"):
+            send(server.url.replace("http", "https"))
+        monkeypatch.setenv("no_proxy", "127.0.0.0/8")
+        send(server.url)
+    assert ([request.path for request in proxy.requests], len(server.requests)) == ([server.url], 1)
+
+
+def test_only_the_login_in_the_url_is_sent(send, tmp_path, monkeypatch):
+    (tmp_path / "netrc").write_text("default login anonymous password private\n")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    with receiver() as server:
+        send(server.url)
+        send(server.url.replace("//", "//me:p%40ss@"))
+    assert [request.headers.get("Authorization") for request in server.requests] == [
+        None,
+        "Basic bWU6cEBzcw==",
+    ]
