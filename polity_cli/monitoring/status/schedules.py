@@ -1,7 +1,7 @@
 """Determines when a job is due, from the cron schedules that the nodes report or else from its last run."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
@@ -14,6 +14,7 @@ from polity_cli.monitoring.status.node_problems import grouped
 from polity_cli.monitoring.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.roles.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, slot_time
+from polity_cli.system.clock import DAY_S
 
 _ROLLOUT_S = 900
 """How long an operator or a playbook may take to run `polity job add` on the next node."""
@@ -127,7 +128,8 @@ def evaluate_schedules(
 ) -> Iterator[Problem]:
     """Warn if the job's schedule differs between nodes, unless a change is being rolled out."""
     nodes = [report for schedule in schedules for report in schedule.nodes]
-    zones = {schedule.zone for schedule in schedules if schedule.zone}  # an unnamed zone could be any zone
+    # An unnamed zone could be any zone.
+    zones = {_offsets_of(schedule.zone, int(now_s // DAY_S)) for schedule in schedules if schedule.zone}
     normalized_lines = {_normalized_line(schedule.line) for schedule in schedules}
     if len(zones) <= 1 and len(normalized_lines) <= 1:
         return
@@ -161,6 +163,15 @@ def evaluate_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> I
         hint = "upgrade polity on this node"
     text = f"{facts.role} may have missed a run: {cause}"
     yield Problem(Level.WARNING, ProblemKind.UNKNOWN_SCHEDULE, facts.role, text, hint)
+
+
+@lru_cache(maxsize=64)
+def _offsets_of(zone_name: str, day: int) -> Hashable:
+    """Return a value that is equal for zones with the same times in the next year, such as CET and Berlin."""
+    zone = zone_named(zone_name)
+    if zone is None:
+        return zone_name
+    return tuple(datetime.fromtimestamp(each * DAY_S, zone).utcoffset() for each in range(day, day + 366))
 
 
 @lru_cache(maxsize=1024)

@@ -1,10 +1,12 @@
 """Translates a cron schedule into the OnCalendar= lines of a timer (systemd.time(7)).
 
-systemd differs from cron in two ways:
+systemd differs from cron in three ways:
 
 - It requires both the day of the month and the day of the week to match, so each gets a separate line.
 - When the clocks change, it drops skipped times and fires only once in a repeated hour. The times at which
   cron would fire around each change therefore get additional lines, in UTC.
+- It reads a zone such as CET as "only in winter time" if that is the machine's abbreviation, so the lines
+  use another name for such a zone.
 
 An extra start is harmless, because the job finds that its slot has already been used.
 """
@@ -26,6 +28,17 @@ from polity_cli.system.clock import DAY_S
 _WEEKDAYS = "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"
 _YEARS = 28
 """The calendar repeats after this many years, so they cover every case of "the last Sunday of March"."""
+_UNAMBIGUOUS_ZONES = {
+    "CET": "Europe/Brussels",
+    "EET": "Europe/Athens",
+    "EST": "Etc/GMT+5",
+    "GMT": "UTC",
+    "HST": "Etc/GMT+10",
+    "MET": "Europe/Brussels",
+    "MST": "Etc/GMT+7",
+    "WET": "Europe/Lisbon",
+}
+"""A zone with the same times for each one whose name is also an abbreviation."""
 
 
 def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
@@ -38,7 +51,8 @@ def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
             hint="specify the days as numbers: for example, '0 3 1-7 * */7' is the first Sunday of each "
             "month",
         )
-    return [*_usual_lines(cron, schedule.zone), *_lines_for_clock_changes(schedule, now.year)]
+    zone = _UNAMBIGUOUS_ZONES.get(schedule.zone, schedule.zone)
+    return [*_usual_lines(cron, zone), *_lines_for_clock_changes(schedule, now.year)]
 
 
 def _usual_lines(cron: CronSim, zone: str) -> list[str]:

@@ -134,6 +134,14 @@ def test_schedule_and_option_differences_are_reported_as_one_problem(reported):
     assert "different schedules for backup" in text
 
 
+def test_zones_differ_only_if_their_times_do(reported):
+    berlin, paris, london = (
+        reported(f"{BACKUP} true")._replace(zone=f"Europe/{city}") for city in ("Berlin", "Paris", "London")
+    )
+    assert warnings(berlin, paris) == []
+    assert "in Europe/London" in warnings(berlin, london)[0]
+
+
 def test_the_hash_of_an_option_never_changes():
     """Nodes of different versions compare it."""
     entries = described({"--retries": ["2"], "command": ["a", "\udcff"]})

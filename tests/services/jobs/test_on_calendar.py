@@ -7,10 +7,12 @@ import re
 import shutil
 import subprocess
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo, available_timezones
 
 import pytest
 
 from polity_cli.errors import BadInput
+from polity_cli.roles.run.slots.cron import zone_named
 from polity_cli.services.jobs.on_calendar import on_calendar
 from polity_cli.services.jobs.schedule import Schedule
 from tests.support.needs import demand
@@ -33,22 +35,22 @@ ZONES = [
 SLOTS = 12
 
 
-def firings(lines: list[str], after: datetime, until: datetime) -> list[datetime]:
+def firings(lines: list[str], after: datetime, until: datetime, machine: str) -> list[datetime]:
     """Like a timer, this asks anew after each firing, and takes the earliest of all lines."""
     demand(None if shutil.which("systemd-analyze") else "there is no systemd here")
     found = []
     while after < until:
         words = ["systemd-analyze", "calendar", f"--base-time=@{after.timestamp():.0f}", *lines]
-        said = subprocess.check_output(words, env={"TZ": "UTC"}, text=True)
-        following = datetime.fromisoformat(min(re.findall(r"Next elapse: \w+ (.+) UTC", said)) + "Z")
+        said = subprocess.check_output(words, env={"TZ": machine}, text=True)
+        following = datetime.fromisoformat(min(re.findall(r": \w+ ([\d: -]+) UTC", said)) + "Z")
         assert following > after
         found.append(after := following)
     return found
 
 
-def compare(schedule: Schedule, start: datetime, count: int = SLOTS) -> None:
+def compare(schedule: Schedule, start: datetime, count: int = SLOTS, machine: str = "UTC") -> None:
     slots = schedule.upcoming(start, count)
-    fired = firings(on_calendar(schedule, ADDED), start, slots[-1])
+    fired = firings(on_calendar(schedule, ADDED), start, slots[-1], machine)
     assert not set(slots) - set(fired), (schedule, start)
     for extra in set(fired) - set(slots):
         assert extra.astimezone(schedule.tzinfo).fold, (
@@ -82,7 +84,7 @@ def test_timers_match_the_slots_of_random_cron_schedules(first_seed: int) -> Non
         start = next((it for it in hours if it.astimezone(schedule.tzinfo).utcoffset() != offset), start)
         for _ in range(SLOTS // 3):
             start = schedule.latest(start) - timedelta(seconds=1)
-        compare(schedule, max(start, ADDED))
+        compare(schedule, max(start, ADDED), machine=chance.choice(ZONES))
 
 
 @pytest.mark.slow
@@ -90,6 +92,36 @@ def test_timers_match_the_slots_of_random_cron_schedules(first_seed: int) -> Non
 @pytest.mark.parametrize("night", ["2027-03-27T23:45Z", "2060-10-30T23:45Z"])
 def test_timers_match_slots_across_clock_changes_and_with_both_day_fields(line: str, night: str) -> None:
     compare(Schedule(line, "Europe/Berlin"), datetime.fromisoformat(night), 5)
+
+
+@pytest.mark.parametrize(
+    ("zone", "machine"),
+    [
+        ("CET", "CET"),
+        ("CET", "Europe/Berlin"),
+        ("EET", "Europe/Helsinki"),
+        ("MET", "MET"),
+        ("WET", "Europe/Lisbon"),
+        ("EST", "America/New_York"),
+        ("MST", "America/Denver"),
+        ("HST", "America/Adak"),
+        ("GMT", "Europe/London"),
+    ],
+)
+def test_a_zone_that_is_named_like_the_machines_winter_time_also_fires_in_summer(
+    zone: str, machine: str
+) -> None:
+    demand(None if zone_named(zone) else f"this tzdata has no zone {zone}")
+    compare(Schedule("0 3 1 1,7 *", zone), ADDED, 2, machine)
+
+
+def test_no_zone_in_a_timer_is_an_abbreviation() -> None:
+    names = available_timezones() - {"localtime"}
+    days = [datetime(2027, month, 1) for month in (1, 7)]
+    abbreviations = {ZoneInfo(name).tzname(day) for name in names for day in days} - {"UTC"}
+    assert "CEST" in abbreviations
+    for name in names & abbreviations:
+        assert on_calendar(Schedule("0 12 * * *", name), ADDED)[0].split()[-1] not in abbreviations
 
 
 def test_a_common_schedule_stays_readable() -> None:

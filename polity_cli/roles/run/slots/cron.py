@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 from cronsim import CronSim, CronSimError
 
 from polity_cli.errors import BadInput
-from polity_cli.roles.run.slots.time_zone import ZONE_FILE
+from polity_cli.roles.run.slots.time_zone import UTC_NAMES, ZONE_FILE
 from polity_cli.system.clock import time
 
 _FIELDS = {
@@ -178,20 +178,19 @@ def cron_zone() -> tzinfo:
     TZ is ignored, because in a crontab it affects only the job and not its schedule.
     """
     name = os.environ.get("CRON_TZ", "").removeprefix(":")
-    if not name:
-        return _system_zone()
-    try:
-        return _load_zone_file(name) if os.path.isabs(name) else ZoneInfo(name)
-    except (ZoneInfoNotFoundError, OSError, ValueError):
-        raise BadInput(
-            f"the time zone CRON_TZ={name} is not known on this node",
-            hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
-        ) from None
+    with suppress(OSError, ValueError):
+        zone = _load_zone_file(name) if os.path.isabs(name) else zone_named(name)
+        if zone is not None:
+            return zone
+    raise BadInput(
+        f"the time zone CRON_TZ={name} is not known on this node",
+        hint="use a name from /usr/share/zoneinfo, such as Europe/Berlin, or unset CRON_TZ",
+    )
 
 
 def zone_named(name: str) -> tzinfo | None:
     """Return the zone of a `zone_name`, perhaps of another node, or None if this node does not know it."""
-    if name == "UTC":
+    if name in UTC_NAMES:  # in a container, its file may have the host's zone
         return UTC
     if not name:
         return _system_zone()
