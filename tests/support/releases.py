@@ -2,12 +2,9 @@
 
 import compileall
 import fcntl
-import re
 import shutil
 import subprocess
-import sys
 import tempfile
-import zipfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,8 +12,6 @@ from polity_cli.devcluster import wait_for
 from tests.support.needs import demand
 
 ROOT = Path(__file__).parents[2]
-OLD_MODULES = ROOT / "scripts" / "packaging" / "old_modules"
-"""The files that the wheel adds to the package."""
 _COMPILED = ROOT / "build" / "releases"
 """Each release is compiled only once, which takes seconds."""
 RELEASES = (
@@ -39,57 +34,11 @@ RELEASES = (
     "2fec0b78",
 )
 LATEST = RELEASES[-1]
-"""CI mixes this release with the current version. Clusters with older releases have the mark `release`."""
-BEFORE_TIERS = "30309e31"
-"""The last release that has all packages at the top level."""
-BEFORE_KNOWN_LOCKS = "6235a321"
-"""A release that reports no known locks, writes no Serf file, and reloads its agent only through systemd."""
-BEFORE_CATCH_UP = "aa49b4dc"
-"""A release that has no `job add --catch-up`, and does not report suspended commands."""
-BEFORE_STOP = "02d51dd0"
-"""A release that has `agent --detach`, but not `agent --stop`."""
-BEFORE_DETACH = "0e60ab10"
-"""A release whose agents take the node's lock, but have no presence socket."""
-BEFORE_PROBATIONS = "0e60ab10"
-"""A release that replaces only voters that Serf shows as gone."""
-BEFORE_ZONES = "10fad8ea"
-"""A release that chooses voters by name, adds a second voter next to a single one, and has no group rescue
-or log copies."""
-BEFORE_SPARES = "ae33b1be"
-"""A release whose voters are all permanent, and whose agents send Serf events and take no lock."""
-BEFORE_ROLLBACKS = "6dbe0d46"
-"""A release whose supervisors do not roll back a failed change."""
-BEFORE_RECORDS = "a17877d2"
-"""A release whose supervisors serve no record, and let a pinned service start without its mount."""
-BEFORE_PINS = "3245c83"
-"""A release whose supervisors have work locks, but cannot replace themselves and know no pins."""
-BEFORE_WORK_LOCKS = "a8c065f"
-"""A release whose supervisors take no work lock, and whose agents give no report."""
-BEFORE_STATUS = RELEASES[:4]
-"""The releases without records of uses, and without beats."""
-BEFORE_TAKE_OVER = "290e780"
-"""A release whose runs neither mark their tenures nor queue."""
+"""The only release that runs next to the current version. The others only provide stored data."""
+V0_1_0 = "3245c83"
+V0_3_0 = "6dbe0d46"
 WITH_HORIZONS = "290e780"
-"""A release whose changes of the voter list delete forgotten roles, and raise the horizon."""
-BEFORE_HEARTBEATS = "eca6b01"
-"""A release whose runs take over by `--lease`, and renew only by commits."""
-
-
-_RENAMED = {
-    "electorate": "voter_list",
-    "Electorate": "VoterList",
-    "ELECTORATE": "VOTER_LIST",
-    "FOUNDED": "BOOTSTRAPPED",
-    "UNFOUNDED": "NOT_BOOTSTRAPPED",
-    "run.job": "run.spec",
-    "units.members": "units.resources",
-}
-"""Today's spelling of the names in the parts of a release that tests run next to today's modules."""
-
-
-def respelled(source):
-    """Return a release's source with today's names."""
-    return re.sub(rf"\b({'|'.join(map(re.escape, _RENAMED))})\b", lambda old: _RENAMED[old[0]], source)
+"""A snapshot before 0.1.0, whose changes of the voter list delete forgotten roles and raise the horizon."""
 
 
 def export(commit, folder):
@@ -124,44 +73,10 @@ def exported(commit, folder):
     return source
 
 
-def unpack_wheel(folder):
-    """Build today's wheel and unpack it in `folder`, for PYTHONPATH. Returns the folder."""
-    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", folder]
-    subprocess.run(command, cwd=ROOT, capture_output=True, check=True)
-    (wheel,) = folder.glob("*.whl")
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(folder)
-    return folder
-
-
-_IMPORT_ALL = """
-import importlib, os, sys
-for name in sys.argv[1:]:
-    importlib.import_module(name)
-modules = {id(module): module for name, module in sys.modules.items() if name.startswith("polity_cli")}
-files = [module.__file__ for module in modules.values()]
-assert len(set(files)) == len(files), "a file was loaded twice"
-assert all(file.startswith(os.getcwd()) for file in files), "this is not the installation under test"
-from polity_cli.old_names import new_name
-assert all(sys.modules[name] is sys.modules[new_name(name) or name] for name in sys.argv[1:])
-"""
-
-
-def check_old_names(python, folder, scratch):
-    """Check that the installation below `folder` imports every module of 0.10.0, and none of them twice."""
-    release = exported(BEFORE_TIERS, scratch)
-    paths = [path.relative_to(release).with_suffix("") for path in release.rglob("*.py")]
-    names = {".".join(path.parts).removesuffix(".__init__") for path in paths}
-    names -= {"polity_cli.__main__", "polity_cli.testing.fixtures"}  # these would run polity, and need pytest
-    assert len(names) > 800
-    subprocess.run([python, "-c", _IMPORT_ALL, *sorted(names)], cwd=folder, check=True)
-
-
 def replace_package(folder):
-    """Replace the package in `folder` with the modules of today's wheel, but with their compiled files."""
+    """Replace the package in `folder` with today's, as an upgrade does."""
     shutil.rmtree(folder / "polity_cli")
     shutil.copytree(ROOT / "polity_cli", folder / "polity_cli")
-    shutil.copytree(OLD_MODULES, folder / "polity_cli", dirs_exist_ok=True)
 
 
 def use(node, source):
