@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import connect_to_serf
-from polity_cli.core.client.local import known_roles, node_name, tenure_in, voter_nodes
+from polity_cli.core.client.local import node_name, voter_nodes
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
 from polity_cli.core.config.voter_tag import tag_obstacle
@@ -42,7 +42,7 @@ from polity_cli.doctor.node import (
 from polity_cli.doctor.notify import check_notify
 from polity_cli.doctor.serf_unit import serf_failure
 from polity_cli.doctor.stop_order import check_stop_order
-from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
+from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table, roles_to_check
 from polity_cli.doctor.units import check_units
 from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
@@ -176,8 +176,7 @@ def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None)
     yield from findings
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):
-            used = [role for role in known_roles(ledger) if not tenure_in(ledger, role).is_unused]
-            yield from check_roles(settings, used)
+            yield from check_roles(settings, roles_to_check(settings, ledger))
     with (
         suppress(LedgerError),
         Client(settings, serf=serf) as client,

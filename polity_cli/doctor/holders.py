@@ -5,6 +5,7 @@ from contextlib import suppress
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import NoQuorum, Unfit
 from polity_cli.monitoring.status.kinds import ProblemKind
@@ -26,12 +27,12 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
     with suppress(NoQuorum, Unfit):  # other checks report these errors
         if has_quorum:
             session.keep_to_own_polity()
-            listed = session.holders(deadline=Deadline(_TIMEOUT_S))
+            listed = read_active(session, Deadline(_TIMEOUT_S))
             survey.ask_nodes(session)
             facts = survey.update(session, listed, may_ask=True)
     is_confirmed = facts is not None
     if facts is None:
-        tenures = {role: own_voter.confirmed(session, role) for role in own_voter.tenures(session)}
+        tenures = {role: own_voter.confirmed(session, role) for role in own_voter.current_tenures(session)}
         facts = survey.update(session, tenures, may_ask=False)
     work = survey.evaluate(facts)
     for state, entries in (("drained", work.drained), ("paused", work.paused)):

@@ -4,11 +4,13 @@ import json
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 
+from polity_cli.core.client.local import roles_ignoring_case, tenure_in
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import ReconcileSettings, Settings, namespace_option
 from polity_cli.core.consensus.names import composed, invisible_in
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.policy import REPLACE_AFTER_S
+from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.voter.serf_handlers import WITHOUT_ROLES
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
@@ -69,6 +71,15 @@ def check_voters_table(limits: ReconcileSettings) -> Finding:
         if not limits.explicit:
             text += f", and are replaced by a spare after {REPLACE_AFTER_S:g} s"
     return Finding("automatic changes", OK, text)
+
+
+def roles_to_check(settings: Settings, ledger: Ledger) -> list[str]:
+    """Return the roles in use that have an irregular name, or whose name is like such a name or a table's."""
+    irregular = ledger.irregular_roles()
+    names = {*irregular, *map(composed, irregular)}
+    for policy in settings.roles:
+        names.update(roles_ignoring_case(ledger, policy.role))
+    return [role for role in sorted(names) if not tenure_in(ledger, role).is_unused]
 
 
 def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]:

@@ -39,6 +39,7 @@ from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.fleet import DEFAULT_PART, FEWEST_NODES, PARTS, measure_fleet
+from tests.bench.history import SETUPS, SIZES, measure_history
 from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
@@ -93,6 +94,7 @@ _BENCHMARKS = {
     "swaps": "unwanted stops while voters are replaced",
     "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",
+    "history": "the cost of commands, library calls and HTTP requests beside many vacant locks",
     "notify": "the delay of notifications",
     "pacemaker": "resource use and switchover time, compared with Pacemaker (needs root)",
     "crowded": "unwanted stops under CPU load, compared with Pacemaker (needs root)",
@@ -125,6 +127,19 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=100, metavar="N", help="for fleet and status [100]")
     parser.add_argument("--part", action="append", choices=PARTS, help=f"for fleet [{DEFAULT_PART}]")
     parser.add_argument("--spinners", type=int, metavar="N", help="for crowded [50] and swaps [0]")
+    parser.add_argument(
+        "--names",
+        type=int,
+        action="append",
+        metavar="N",
+        help="for history: this many vacant locks [100 to 100,000]",
+    )
+    parser.add_argument(
+        "--setup", action="append", choices=SETUPS, help="for history: only these tables [all]"
+    )
+    parser.add_argument(
+        "--case", action="append", metavar="PATTERN", help="for history: such as 'GET *' [all]"
+    )
     options = parser.parse_args()
     if not FEWEST_NODES <= options.nodes <= MAX_NODES:
         parser.error(f"--nodes takes {FEWEST_NODES} to {MAX_NODES}, not {options.nodes}")
@@ -158,6 +173,9 @@ def main() -> None:
         measure_swap_time(report, 3 if options.quick else 7)
     elif options.what == "status":
         measure_status(report, options.nodes, 3 if options.quick else 9)
+    elif options.what == "history":
+        selection = options.names or SIZES, options.setup or SETUPS, options.case or ["*"]
+        measure_history(report, *selection, rounds=2 if options.quick else 5)
     elif options.what == "notify":
         measure_notifications(report, cpu_s)
     elif options.what == "pacemaker":

@@ -12,6 +12,7 @@ from math import inf
 
 from polity_cli.core.client.connect import Dialer
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.active_roles import RECENT_ROLES
 from polity_cli.core.consensus.places import Place
 from polity_cli.core.consensus.tenure import MAX_TERM, Tenure
 from polity_cli.core.transport.news import ANY_ROLE, AnnouncementSubscription, Subscription
@@ -49,9 +50,10 @@ class Follower:
     If `with_queue` is set, queue changes are reported too. Among the local followers that have a `place` in a
     queue, the agent wakes only the first.
 
-    A follower of all roles has to poll the whole ledger. A follower of the role "" instead reports every role
-    that the agent announces, and "" itself if it may have missed some. Announcements also reach a non-voter,
-    but without an agent this follower reports nothing.
+    A follower of all roles polls the ledger for the held and the recently vacated roles, so it can miss some
+    changes in a burst. A follower of the role "" instead reports every role that the agent announces, and ""
+    itself if it may have missed some. Announcements also reach a non-voter, but without an agent this
+    follower reports nothing.
     """
 
     def __init__(
@@ -152,9 +154,8 @@ class Follower:
             }
             return self._record_changes(states)
         if self._follows_all:
-            registers = ledger.registers(limit=-1)
-        else:
-            registers = [(role, ledger.register(role)) for role in roles]
+            roles = ledger.busy_roles().union(ledger.recently_vacated(RECENT_ROLES))
+        registers = ledger.registers_of(roles).items()
         terms = {role: (register.tenure.term, register.confirmed.term) for role, register in registers}
         return self._record_changes({role: (max(both), both) for role, both in terms.items()})
 
@@ -163,5 +164,6 @@ class Follower:
 
     def _record_changes(self, states: Mapping[str, tuple[int, object]]) -> dict[str, int]:
         before = self._seen
-        self._seen = self._seen | {role: state for role, (_, state) in states.items()}
+        kept = {} if self._follows_all else before
+        self._seen = kept | {role: state for role, (_, state) in states.items()}
         return {role: term for role, (term, state) in states.items() if state != before.get(role)}

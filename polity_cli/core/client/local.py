@@ -9,17 +9,21 @@ from functools import partial
 
 from polity_cli.core.client.resolver import Resolver
 from polity_cli.core.config.paths import file_of
-from polity_cli.core.consensus import drain_marks, uses, work_locks
+from polity_cli.core.consensus.active_roles import is_internal
 from polity_cli.core.consensus.history import HistoryEntry, merged
 from polity_cli.core.consensus.messages import NO_POLITY
+from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, MAX_TERM, Tenure, check_name
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.access import AgentAddress, token_of
+from polity_cli.core.voter import active_names
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.core.voter.schema import Damaged, ledger_error
 from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import BadInput, LedgerError, SerfProtocolError, Unfit
 from polity_cli.serf.client import SerfClient
+
+_LAST_CHARACTER = "\U0010ffff"
 
 
 def node_name(serf: SerfClient) -> str:
@@ -101,13 +105,29 @@ def stored_name(ledger: Ledger, role: str) -> str:
 
 
 def _resolver(ledger: Ledger) -> Resolver:
-    return Resolver(partial(known_roles, ledger), partial(tenure_in, ledger))
+    return Resolver(ledger.irregular_roles, partial(tenure_in, ledger))
 
 
 def known_roles(ledger: Ledger) -> tuple[str, ...]:
     """Return all roles in the ledger, except polity's internal ones."""
-    hidden = uses.PREFIX, drain_marks.PREFIX, work_locks.PREFIX
-    return tuple(role for role in ledger.roles(limit=-1) if not role.startswith(hidden))
+    return tuple(role for role in ledger.roles(limit=-1) if not is_internal(role))
+
+
+def current_roles(ledger: Ledger) -> list[str]:
+    """Like `known_roles`, but without the locks and elected roles that have long been vacant."""
+    return [role for role in active_names.with_recent(ledger) if not is_internal(role)]
+
+
+def roles_ignoring_case(ledger: Ledger, role: str) -> list[str]:
+    """Return the roles in the ledger whose names differ from `role` at most in case and Unicode form."""
+    name = composed(role)
+    # Build the names letter by letter, and keep only the beginnings that some role has.
+    starts = [""]
+    for letter in name:
+        longer = {start + variant for start in starts for variant in (letter, letter.lower(), letter.upper())}
+        starts = [start for start in longer if ledger.roles_between(start, start + _LAST_CHARACTER, limit=1)]
+    names = {*ledger.known_among(starts), *ledger.irregular_roles()}
+    return sorted(other for other in names if composed(other).lower() == name.lower())
 
 
 def known_history(ledger: Ledger, role: str, *, limit: int) -> list[HistoryEntry]:

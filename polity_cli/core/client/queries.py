@@ -15,8 +15,9 @@ from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.epochs import RecordFetch
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.listing import Listing
+from polity_cli.core.consensus.names import IRREGULAR_ONLY
 from polity_cli.core.consensus.survey import Head
-from polity_cli.core.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure
+from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_TERM, VOTER_LIST, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import ANSWER_S, Received
 from polity_cli.core.wire import codec, voter_list_codec
@@ -125,29 +126,48 @@ def list_roles(
         after = cut
 
 
+def list_irregular(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline) -> set[str] | None:
+    """Return the irregular names (`consensus/names.py`) and perhaps others, or None if they do not fit.
+
+    Raises NoQuorum.
+    """
+    voters.start()
+    voters.voter_list = voter_list
+    answers = _ask_quorum(
+        voters,
+        lambda head: m.ListRoles(*head, IRREGULAR_ONLY),
+        m.RoleList,
+        deadline,
+        "`polity roles --cached` shows this node's last known state",
+    )
+    if any(answer.more for answer in answers):
+        answers = _with_late_replies(voters, answers, voters.voter_list, deadline, voters.ask_again_s())
+    complete = {answer.voter: answer.roles for answer in answers if not answer.more}
+    voters.check_cluster_ids(voter_list.polity)
+    return set().union(*complete.values()) if voters.voter_list.is_quorum(complete) else None
+
+
 def list_holders(
-    voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline, after: str = "", until: str = ""
+    voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline, until: str = ""
 ) -> tuple[dict[str, Tenure], list[str]] | None:
     """Return the current tenure of every role, and the roles on which an operation is under way.
 
-    With `after` and `until`, only the roles between these names in byte order are sure to be included.
+    With `until`, a role is sure to be included only if it sorts before that name, and starts with all but
+    its last character.
 
     Returns None if each role must be queried separately, because a register does not fit into an answer.
     Raises NoQuorum.
     """
     voters.start()
     voters.voter_list = voter_list
+    if until and (page := _list_range(voters, until, deadline)):
+        voters.check_cluster_ids(voter_list.polity)
+        return page.tenures, page.unsettled
+    after = until[:-2].rstrip()
     tenures: dict[str, Tenure] = {}
     unsettled: list[str] = []
     while True:
-        answers = _ask_quorum(
-            voters,
-            lambda head: m.ListRegisters(*head, after),  # noqa: B023 - called at once
-            m.RegisterList,
-            deadline,
-            "`polity roles --cached` shows this node's last known state",
-        )
-        page = _merge_register_lists(voters, answers, deadline)
+        page = _merge_register_lists(voters, _ask_for_registers(voters, after, deadline), deadline)
         if page is None:
             return None
         tenures |= page.tenures
@@ -158,25 +178,76 @@ def list_holders(
         after = page.cut
 
 
-def list_active(voters: Broadcaster, voter_list: VoterList, *, deadline: Deadline) -> Listing | None:
-    """Return the roles of `consensus/active_roles.py`, or None if they do not fit. Raises NoQuorum."""
+def _list_range(voters: Broadcaster, until: str, deadline: Deadline) -> Listing | None:
+    """Return the roles that `active_roles.IN_RANGE` selects, or None unless one reply has them all."""
+    request = active_roles.IN_RANGE + until
+    if len(request.encode()) > MAX_ROLE_BYTES:
+        return None
+    answers = _ask_for_registers(voters, request, deadline)
+    if (cut := active_roles.cut_of(answers)) is not None and cut < until:
+        return None
+
+    def is_in_range(role: str) -> bool:
+        return until[:-1] <= role < until
+
+    answers = [
+        answer._replace(
+            registers=tuple(pair for pair in answer.registers if is_in_range(pair[0])), more=False
+        )
+        for answer in answers
+    ]
+    page = _merge_register_lists(voters, answers, deadline)
+    if page is None or page.cut is not None:
+        return None
+    tenures = {role: tenure for role, tenure in page.tenures.items() if is_in_range(role)}
+    return Listing(tenures, list(filter(is_in_range, page.unsettled)), cut=None)
+
+
+def list_active(
+    voters: Broadcaster, voter_list: VoterList, *, with_recent: bool = False, deadline: Deadline
+) -> Mapping[str, Tenure | None] | None:
+    """Return the roles of a short list (`consensus/active_roles.py`), with None for each unsettled one.
+
+    Returns None if a register does not fit into an answer. Raises NoQuorum.
+    """
     voters.start()
     voters.voter_list = voter_list
-    answers = _ask_quorum(
-        voters,
-        lambda head: m.ListRegisters(*head, active_roles.ACTIVE_ONLY),
-        m.RegisterList,
-        deadline,
-        "try again",
-    )
-    if any(answer.more for answer in answers):
-        return None
-    listed = active_roles.read(answers, voters.voter_list)
-    if len(listed.unsettled) > _FEW_UNSETTLED:
-        answers = _with_late_replies(voters, answers, voters.voter_list, deadline, voters.ask_again_s())
-        listed = active_roles.read([answer for answer in answers if not answer.more], voters.voter_list)
+    kind = active_roles.WITH_RECENT if with_recent else active_roles.ACTIVE_ONLY
+    listed = active_roles.ActivePage({}, {})
+    after: str | None = ""
+    while after is not None:
+        request = kind + after if len(after.encode()) < MAX_ROLE_BYTES else after
+        answers = _ask_for_registers(voters, request, deadline)
+        cut = active_roles.cut_of(answers)
+        if cut is not None and cut <= after:
+            if not (kind and cut):
+                return None
+            kind = ""  # a voter has started from the first role again, so it knows only the full list
+            continue
+        page = _merge_active_lists(voters, answers, after, cut, deadline)
+        listed.tenures.update(page.tenures)
+        listed.idle.update(page.idle)
+        after = cut
     voters.check_cluster_ids(voter_list.polity)
-    return listed
+    return active_roles.without_old_roles(listed) if with_recent else listed.tenures
+
+
+def _merge_active_lists(
+    voters: Broadcaster, answers: list[m.RegisterList], after: str, cut: str | None, deadline: Deadline
+) -> active_roles.ActivePage:
+    """Like `_merge_register_lists`, for the roles of a short list after `after` and up to `cut`."""
+    voter_list = voters.voter_list
+    assert voter_list is not None
+    page = active_roles.read(answers, voter_list, after, cut)
+    if sum(tenure is None for tenure in page.tenures.values()) <= _FEW_UNSETTLED:
+        return page
+    answers = _with_late_replies(voters, answers, voter_list, deadline, voters.ask_again_s())
+    return active_roles.read(answers, voter_list, after, cut)
+
+
+def _ask_for_registers(voters: Broadcaster, after: str, deadline: Deadline) -> list[m.RegisterList]:
+    advice = "`polity roles --cached` shows this node's last known state"
+    return _ask_quorum(voters, lambda head: m.ListRegisters(*head, after), m.RegisterList, deadline, advice)
 
 
 def _merge_register_lists(

@@ -19,7 +19,7 @@ class Resolver:
     """Resolves role names using one source: the voters, a ledger or a list. Its errors propagate.
 
     Args:
-        stored: Returns the names to choose from. It may leave out the names in plain ASCII.
+        stored: Returns the names to choose from. It may leave out all but the irregular ones.
         tenure_of: Returns the tenure of the role that has exactly the given name.
     """
 
@@ -37,7 +37,7 @@ class Resolver:
         Returns no forms if there is nothing to choose, and for an ASCII name does not even ask the source.
         Raises BadInput for an unusable name.
         """
-        forms = [] if check_role(role).isascii() else forms_of(role, self._stored())
+        forms = [] if check_role(role).isascii() else forms_of(role, {composed(role), *self._stored()})
         if forms == [composed(role)] and invisible_in(role) is None:
             return {}
         # A name that was only asked for does not count: other voters may not know it.

@@ -6,7 +6,7 @@ would create a second role fails with an error that shows the existing one. It i
 refuse, because every election that does take place uses exactly the typed name.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 
 from polity_cli.core.client import queries
@@ -71,7 +71,7 @@ class RoleNames:
         if role in self.spellings:
             return self.spellings[role]
         resolver = Resolver(
-            lambda: self._names_with_same_prefix(role, deadline), lambda form: self._tenure_of(form, deadline)
+            lambda: self._possible_forms(role, deadline), lambda form: self._tenure_of(form, deadline)
         )
         forms = resolver.held_forms(role)
         if not forms:
@@ -88,19 +88,28 @@ class RoleNames:
         """Record the name under which the voters know a role, which saves asking them."""
         self.spellings |= {role: name, name: name}
 
-    def _names_with_same_prefix(self, role: str, deadline: Deadline) -> Iterator[str]:
-        """Yield the voters' names that start like a form of `role`."""
-        if voter_list := self._records.find(deadline):
-            for start in starts_of(role):
-                yield from queries.list_roles(self._voters, voter_list, beyond_ascii=start, deadline=deadline)
+    def _possible_forms(self, role: str, deadline: Deadline) -> Iterator[str]:
+        """Yield names of the voters among which are all irregular forms of `role`."""
+        voter_list = self._records.find(deadline)
+        if voter_list is None:
+            return
+        irregular = queries.list_irregular(self._voters, voter_list, deadline=deadline)
+        if irregular is not None:
+            yield from irregular
+            return
+        for start in starts_of(role):
+            yield from queries.list_roles(self._voters, voter_list, beyond_ascii=start, deadline=deadline)
 
-    def _non_ascii_names(self, deadline: Deadline) -> Sequence[str]:
-        """Return the non-ASCII role names, as far as this node can find them quickly."""
-        stored = self._ledger.read(lambda ledger: ledger.roles_beyond_ascii(), None)
+    def _irregular_names(self, deadline: Deadline) -> Collection[str]:
+        """Return the irregular role names and perhaps others, as far as this node can find them quickly."""
+        stored = self._ledger.read(lambda ledger: ledger.irregular_roles(), None)
         if stored is not None:
             return stored
-        with suppress(NoQuorum):  # with hooks alone, a long list takes many seconds
-            return self.all(deadline.within(ANSWER_S))
+        deadline = deadline.within(ANSWER_S)  # with hooks alone, a long list takes many seconds
+        with suppress(NoQuorum):
+            with self._records.tracking(deadline) as voter_list:
+                irregular = queries.list_irregular(self._voters, voter_list, deadline=deadline)
+            return self.all(deadline) if irregular is None else sorted(irregular)
         return ()
 
     def _tenure_of(self, name: str, deadline: Deadline) -> Tenure:
@@ -121,7 +130,7 @@ class RoleNames:
 
     def _look_alike(self, role: str, deadline: Deadline) -> str | None:
         resolver = Resolver(
-            lambda: self._non_ascii_names(deadline), lambda name: self._tenure_of(name, deadline)
+            lambda: self._irregular_names(deadline), lambda name: self._tenure_of(name, deadline)
         )
         return resolver.look_alike(role)
 
@@ -133,9 +142,7 @@ class RoleNames:
         """
         if self._ledger.read(lambda ledger: not ledger.register(role).tenure.is_unused, False):
             return
-        has_look_alike = self._ledger.read(
-            lambda ledger: look_alikes(role, ledger.roles_beyond_ascii()), None
-        )
+        has_look_alike = self._ledger.read(lambda ledger: look_alikes(role, ledger.irregular_roles()), None)
         if not (is_quoted(role) or has_look_alike):
             return
         is_bootstrapped = self._records.find(deadline) is not None

@@ -1,52 +1,113 @@
-"""Defines a list of registers without the vacant roles, of which a cluster may have thousands.
+"""Defines the short lists of registers, which omit the vacant roles. A cluster may have very many of those.
 
 A role is *idle* on a voter if that voter has accepted a vacancy, and either knows it to be chosen or has
 never seen a holder. A vacancy that is only proposed is not enough, because its recall may never be completed.
+A role is *active* unless it is idle, has never had a slot, and has no work lock and no recorded use as a
+service or job.
 
 Invariant: if a role is held throughout a request, it is not idle on at least one voter of every quorum. That
 voter has accepted the holder, and no later vacancy is chosen. The same is true for a running lease.
 
 A voter that omits a role says nothing about its tenure, and so never counts towards a quorum for that role.
+
+A request selects a list by the first character of its `after`, with which no role's name can start. A voter
+that does not know the character therefore lists all roles from the first one, which is correct too.
 """
 
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Container, Iterable, Mapping, Sequence
+from functools import cache
+from heapq import nlargest
+from typing import NamedTuple
 
 from polity_cli.core.consensus import drain_marks, listing, uses, work_locks
-from polity_cli.core.consensus.messages import RegisterList
-from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.messages import Register, RegisterList
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
-from polity_cli.core.consensus.work_locks import is_lock, lock_of
 
 ACTIVE_ONLY = "\x02"
-"""Requests this list, as the `after` of a `ListRegisters`.
-
-It is not a valid role name, so it cannot be mistaken for one.
-"""
+"""Requests the active roles and those with a running lease. The name after which to continue may follow."""
+WITH_RECENT = "\x03"
+"""Likewise requests the active roles, and the RECENT_ROLES that have most recently become vacant."""
+IN_RANGE = "\x04"
+"""Followed by a name, requests the roles that sort before it, and start with all but its last character."""
+RECENT_ROLES = 100
+"""The status of most clusters thus has all of their roles, and stays quick in the others."""
 _INTERNAL_PREFIXES = drain_marks.PREFIX, uses.PREFIX, work_locks.PREFIX
 
 
-def select(names: Sequence[str], idle: Set[str], leased: Collection[str]) -> list[str]:
-    """Return the names that a voter lists. Services and jobs matter even while they are vacant."""
-    internal = {name for name in names if name.startswith(_INTERNAL_PREFIXES)}
-    active = (set(names) - idle) | internal | set(leased)
-    if any(is_lock(name) for name in internal):
-        active |= {name for name in names if lock_of(name) in internal}
-    if stems := {uses.stem_in(name) for name in internal if name.startswith(uses.PREFIX)}:
-        recorded = {name for name in names if uses.stem_of(name) in stems}
-        seat_prefixes = tuple(f"{composed(role)}#" for role in recorded)
-        active |= recorded | {name for name in names if name.startswith(seat_prefixes)}
-    return [name for name in names if name in active]
+class ActivePage(NamedTuple):
+    """Some roles of a short list. A tenure is None if the role is unsettled.
+
+    `idle` has the roles that are vacant without a doubt and have no slot, each with the round of its ballot.
+    """
+
+    tenures: dict[str, Tenure | None]
+    idle: dict[str, int]
 
 
-def read(answers: Sequence[RegisterList], voter_list: VoterList) -> listing.Listing:
-    """Merge a quorum's replies, none of which is truncated."""
+def is_internal(name: str) -> bool:
+    """Return whether a register is a drain mark, a use record or a work lock."""
+    return name.startswith(_INTERNAL_PREFIXES)
+
+
+def possible_roles(name: str) -> tuple[str, ...]:
+    """Return the roles to which a register may belong: itself, and `web` for the seat `web#2`."""
+    role, _, number = name.rpartition("#")
+    return (name, role) if role and number.isdecimal() else (name,)
+
+
+def cut_of(answers: Iterable[RegisterList]) -> str | None:
+    """Return the last name up to which all replies are complete, or None if none of them is truncated."""
+    ends = (answer.registers[-1][0] if answer.registers else "" for answer in answers if answer.more)
+    return min(ends, default=None)
+
+
+def read(answers: Sequence[RegisterList], voter_list: VoterList, after: str, cut: str | None) -> ActivePage:
+    """Merge a quorum's replies about the roles after `after`, up to and including `cut`."""
     lists = {answer.voter: dict(answer.registers) for answer in answers}
-    result = listing.Listing({}, [], cut=None)
-    for role in sorted(set().union(*lists.values())):
+    is_quorum = cache(voter_list.is_quorum)  # most roles have the same voters
+    page = ActivePage({}, {})
+    for role in set().union(*lists.values()):
+        if role <= after or (cut is not None and role > cut):
+            continue
         registers = {voter: known[role] for voter, known in lists.items() if role in known}
-        tenure = listing.current(registers, voter_list) if voter_list.is_quorum(registers) else None
-        if tenure is None:
-            result.unsettled.append(role)
+        if is_quorum(tuple(registers)):
+            page.tenures[role] = listing.current(registers, voter_list)
+        elif is_quorum(tuple(answer.voter for answer in answers if _omits(answer, role, registers))):
+            continue  # the result would lack the role too if only those voters had replied
         else:
-            result.tenures[role] = tenure
-    return result
+            page.tenures[role] = None
+        if not is_internal(role) and all(map(_is_idle, registers.values())):
+            page.idle[role] = max(_last_use(register) for register in registers.values())
+    return page
+
+
+def _omits(answer: RegisterList, role: str, listing_voters: Container[bytes]) -> bool:
+    cut = cut_of([answer])
+    return answer.voter not in listing_voters and (cut is None or role < cut)
+
+
+def without_old_roles(page: ActivePage) -> Mapping[str, Tenure | None]:
+    """Return the tenures of the active roles and of the RECENT_ROLES.
+
+    A voter that was away has other recent roles than the rest, and none of those is worth a query.
+    """
+    recent = set(nlargest(RECENT_ROLES, page.idle, key=lambda role: (page.idle[role], role)))
+    stems = {uses.stem_in(name) for name in page.tenures if name.startswith(uses.PREFIX)}
+
+    def is_wanted(name: str) -> bool:
+        if name not in page.idle or name in recent or work_locks.lock_of(name) in page.tenures:
+            return True
+        return any(uses.stem_of(role) in stems for role in possible_roles(name))
+
+    return {name: tenure for name, tenure in page.tenures.items() if is_wanted(name)}
+
+
+def _is_idle(register: Register) -> bool:
+    tenure = register.tenure
+    return tenure.is_vacant and not tenure.slot and register.confirmed.term == tenure.term
+
+
+def _last_use(register: Register) -> int:
+    """Return a number that orders idle roles by age, because a ballot's round is its time."""
+    return -1 if register.tenure.is_unused else register.accepted.round

@@ -21,11 +21,30 @@ TYPOGRAPHIC_QUOTES = "\u2018\u2019\u201a\u201c\u201d\u201e\u00ab\u00bb"
 _QUOTES = "\"'" + TYPOGRAPHIC_QUOTES
 _HYPHENS = "\u2010\u2011"
 """Hyphens of word processors, which look exactly like the keyboard's hyphen."""
+PLAIN_CHARACTERS = (
+    " -~\u00a1-\u00ac\u00ae-\u02ff\u1e00-\u1eff"  # Latin
+    "\u0386\u0388-\u0482\u048a-\u058f\u10a0-\u10ff"  # Greek, Cyrillic, Armenian, Georgian
+    "\u05d0-\u05f4\u0620-\u064a\u0660-\u066f\u0671-\u06d3\u06f0-\u06ff"  # Hebrew, Arabic
+    "\u0900-\u093b\u093d-\u094c\u0e01-\u0e37\u0e3f-\u0e47\u0e4c-\u0e5b"  # Devanagari, Thai
+    "\u3001-\u3029\u3041-\u3096\u309b-\u9fff\uac00-\ud7a3\uff01-\uffee"  # Chinese, Japanese, Korean
+    "\u2012-\u2027\u20a0-\u20bf\u2116\U0001f000-\U0001faff"  # punctuation, currencies, emoji
+)
+"""Ranges of common characters. A name that has only these is never irregular (`is_irregular`)."""
+IRREGULAR_ONLY = "\x02"
+"""Requests only the irregular names, as the `after` of a `ListRoles`. A voter may list others too."""
 
 
 def composed(name: str) -> str:
     """Return the name in its composed form."""
     return normalize("NFC", name)
+
+
+def is_irregular(name: str) -> bool:
+    """Return whether a name is not composed, or has an invisible character.
+
+    No new role gets such a name, so there are few. Only they can be another form of a name, or look like it.
+    """
+    return name != composed(name) or invisible_in(name) is not None
 
 
 def known_as(node: str, known: Collection[str]) -> str:
@@ -59,7 +78,7 @@ def invisible_in(name: str) -> str | None:
 
     Returns a text such as `U+200B (zero width space)`, or None if there is no such character.
     """
-    if name.isascii():
+    if name.isascii() or (name.isprintable() and not any(hyphen in name for hyphen in _HYPHENS)):
         return None
     invisible = (
         character

@@ -55,6 +55,12 @@ def stem_in(name: str) -> str:
     return name[: len(PREFIX) + _HASH_LENGTH + 1]
 
 
+def seats_in(name: str) -> int:
+    """Return the number of seats in a record's name."""
+    seats = [*name.split(" "), "", ""][2]
+    return int(seats) if seats.isdecimal() else 1
+
+
 def is_in_force(record: Tenure) -> bool:
     return _toggle_count(record) % 2 == 1
 

@@ -41,3 +41,8 @@ def check_no_lock(name: str) -> None:
 
 def is_lock(name: str) -> bool:
     return name.startswith(PREFIX)
+
+
+def is_lock_of_seat(name: str) -> bool:
+    """Return whether `lock_of` can return this name. The records of DRBD replicas have the same prefix."""
+    return is_lock(name) and not name.startswith(f"{PREFIX} mirror ")

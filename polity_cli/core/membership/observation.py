@@ -24,7 +24,7 @@ from polity_cli.core.membership.voter_health import NO_FINDINGS, ObservedHealth
 from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.departures import has_left
-from polity_cli.core.operations.drains import is_drained, list_drained, seemingly_drained
+from polity_cli.core.operations.drains import is_drained, list_drained, list_marks, seemingly_drained
 from polity_cli.core.operations.reports import alive_nodes, read_reports
 from polity_cli.core.operations.voter_list import identify
 from polity_cli.core.transport.port import Node
@@ -116,7 +116,7 @@ def verified_change(
     checked: set[str] = set()
     if awaits_trim(voter_status.voter_list, settings):
         # One query to all nodes is enough for those that were never drained, instead of one for each.
-        roles = set(session.roles(deadline=deadline))
+        roles = list_marks(session, deadline)
         removable = nodes_of(facts.voters) & facts.replaceable & responding.keys()
         checked = {node for node in removable if mark_of(node) not in roles}
     while change := next_change(facts, settings):

@@ -92,15 +92,21 @@ def list_drained(session: Session, deadline: Deadline) -> dict[str, Tenure]:
     """
     voter_list = session.voter_list(deadline=deadline)
     prefix = drain_marks.PREFIX
-    listed = queries.list_holders(
-        session.voters, voter_list, deadline=deadline, after=prefix, until=f"{prefix}\x7f"
-    )
+    listed = queries.list_holders(session.voters, voter_list, deadline=deadline, until=f"{prefix}\x7f")
     session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, [])
     for name in unsettled:
         if drain_marks.is_mark(name):
             tenures[name] = session.tenure_of(name, deadline=deadline)
     return drain_marks.drained_in(tenures)
+
+
+def list_marks(session: Session, deadline: Deadline) -> set[str]:
+    """Return the drain marks that were ever decided, and perhaps other names. Raises NoQuorum."""
+    with session.records.tracking(deadline) as voter_list:
+        until = f"{drain_marks.PREFIX}\x7f"
+        listed = queries.list_holders(session.voters, voter_list, deadline=deadline, until=until)
+    return set(session.roles(deadline=deadline)) if listed is None else {*listed[0], *listed[1]}
 
 
 class DrainWatch:

@@ -6,7 +6,14 @@ Without a readable ledger, the functions return empty results (see `LedgerReader
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from polity_cli.core.client.local import entered_record, known_roles, stored_name, tenure_in
+from polity_cli.core.client.local import (
+    current_roles,
+    entered_record,
+    known_roles,
+    roles_ignoring_case,
+    stored_name,
+    tenure_in,
+)
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.history import HistoryEntry
@@ -68,6 +75,13 @@ def tenures(session: Session) -> dict[str, Tenure]:
     )
 
 
+def current_tenures(session: Session) -> dict[str, Tenure]:
+    """Like `tenures`, but without the locks and elected roles that have long been vacant."""
+    return session.ledger_reader.read(
+        lambda ledger: {name: tenure_in(ledger, name) for name in current_roles(ledger)}, {}
+    )
+
+
 def history(session: Session, name: str, limit: int, before: int = MAX_TERM) -> list[HistoryEntry]:
     """Return up to `limit` log entries of a role with terms below `before`, newest first."""
     return session.ledger_reader.read(lambda ledger: ledger.history(name, before, limit), [])
@@ -88,9 +102,9 @@ def note_on_case(session: Session, role: str, won: Tenure) -> str:
         return ""
     name = composed(role)
     with suppress(LedgerError):  # the note is optional, and the election is already won
-        known = session.ledger_reader.read(lambda ledger: ledger.roles(limit=-1), list[str]())
+        known = session.ledger_reader.read(lambda ledger: roles_ignoring_case(ledger, name), list[str]())
         for other in map(composed, known):
-            if other != name and other.lower() == name.lower():
+            if other != name:
                 return f"{role} is a new role, separate from {other}, because role names are case-sensitive"
     return ""
 

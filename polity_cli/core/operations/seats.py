@@ -102,10 +102,8 @@ def read_seats(session: Session, role: str, names: Sequence[str], deadline: Dead
     """Read the seats with these `seat_names` from a quorum in one list query. Raises query errors."""
     voter_list = session.voter_list(deadline=deadline)
     stem = composed(role)
-    # In byte order, all seats come after the name without its last character, and before ROLE$.
-    listed = queries.list_holders(
-        session.voters, voter_list, deadline=deadline, after=stem[:-1].rstrip(), until=f"{stem}$"
-    )
+    # In byte order, all seats come before ROLE$.
+    listed = queries.list_holders(session.voters, voter_list, deadline=deadline, until=f"{stem}$")
     session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, names)
     result = []

@@ -98,9 +98,7 @@ def active_records(session: Session, role: str, deadline: Deadline) -> dict[str,
     """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
     stem = uses.stem_of(role)
     voter_list = session.voter_list(deadline=deadline)
-    listed = queries.list_holders(
-        session.voters, voter_list, deadline=deadline, after=stem.rstrip(), until=f"{stem}~"
-    )
+    listed = queries.list_holders(session.voters, voter_list, deadline=deadline, until=f"{stem}~")
     session.records.follow(voter_list)
     tenures, unsettled = listed or ({}, session.roles(deadline=deadline))
     for name in unsettled:

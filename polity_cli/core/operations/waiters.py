@@ -10,6 +10,7 @@ from polity_cli.core.consensus.places import Place, RoleQueue, UnfitNote, key_of
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.direct_reads import is_patient
 from polity_cli.core.transport.port import Node
+from polity_cli.core.voter import active_names
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
@@ -150,16 +151,18 @@ def unfit_nodes(places: Iterable[Place], members: Collection[Node]) -> dict[str,
 
 
 def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure] | None:
-    """Return each register's newest tenure, decided or only proposed.
+    """Return the newest tenure, decided or only proposed, of each register that `read_active` would list.
 
     Returns None unless `has_voting_ledger` is true.
     """
-    registers = _read_as_voter(session, lambda ledger: ledger.registers(limit=-1), deadline)
+    registers = _read_as_voter(
+        session, lambda ledger: ledger.registers_of(active_names.with_leased(ledger)), deadline
+    )
     if registers is None:
         return None
     return {
         name: register.confirmed if register.confirmed_ballot > register.accepted else register.tenure
-        for name, register in registers
+        for name, register in registers.items()
     }
 
 

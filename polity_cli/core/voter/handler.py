@@ -10,8 +10,9 @@ from collections.abc import Sequence
 from polity_cli.core.consensus import acceptor, active_roles, history, horizon, lease_list
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.acceptor import VoterIdentity
+from polity_cli.core.consensus.names import IRREGULAR_ONLY
 from polity_cli.core.consensus.tenure import VOTER_LIST
-from polity_cli.core.voter import voter_list_records
+from polity_cli.core.voter import active_names, voter_list_records
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.voter.registers import Snapshot
 from polity_cli.core.wire import codec
@@ -25,8 +26,8 @@ _MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
 """The fewest bytes that a role takes in an answer if it ever had a holder. Other roles may take less."""
 _MAX_LISTED_ROLES = 4000
 """Limits how long one list occupies a voter: some tens of milliseconds."""
-_MAX_ACTIVE_ROLES = 1000
-"""The same limit for a list whose registers are read one by one."""
+_UNCACHED_LISTS = active_roles.ACTIVE_ONLY, active_roles.IN_RANGE
+"""The first depends on the leases, and the second is too cheap to displace another list from the cache."""
 
 
 def answer(ledger: Ledger, data: bytes, reply_bytes: int = codec.RESPONSE_BYTES) -> bytes | None:
@@ -46,8 +47,8 @@ def respond(
     """Handle a decoded message and the serial numbers that came with it; see `answer`."""
     if ledger.is_rolled_back(serial_entries):
         reply = _rolled_back_refusal(ledger, message)
-    elif isinstance(message, m.ListRegisters) and message.after == active_roles.ACTIVE_ONLY:
-        reply = _list_active(ledger, message, reply_bytes)
+    elif isinstance(message, m.ListRegisters) and message.after.startswith(_UNCACHED_LISTS):
+        reply = _list(ledger, message, reply_bytes)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
     elif isinstance(message, m.ListLeases):
@@ -152,7 +153,10 @@ def _rolled_back_refusal(ledger: Ledger, message: m.Message) -> m.Reply | None:
 def _list_roles(ledger: Ledger, query: m.ListRoles) -> m.Reply:
     with ledger.transaction(VOTER_LIST) as transaction:  # to read identity, roles and leases consistently
         me = transaction.me
-        rows = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
+        if query.after == IRREGULAR_ONLY:
+            rows = ledger.irregular_roles()[:_ROLES_PER_REPLY]
+        else:
+            rows = ledger.roles(query.after, limit=_ROLES_PER_REPLY)
         leased_s = ledger.leased_s()
     refusal = _epoch_refusal(me, query)
     if refusal is not None:
@@ -197,7 +201,7 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
     reply: m.Reply
     head = query.attempt, *me[:3]
     if isinstance(query, m.ListRegisters):
-        registers = _with_horizon(ledger.registers(query.after, limit), voter_list)
+        registers = _with_horizon(_requested_registers(ledger, query.after, limit), voter_list)
         reply = m.RegisterList(*head, registers, len(registers) == limit, me.serial)
     else:
         roles = tuple(ledger.ballots(query.after, limit))
@@ -207,17 +211,19 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
     return _epoch_refusal(ledger.me(), query) or reply
 
 
-def _list_active(ledger: Ledger, query: m.ListRegisters, reply_bytes: int) -> m.Reply:
-    """Like `_list`, without the idle roles. It depends on the leases, so it cannot be cached."""
-    me = ledger.me()
-    if refusal := _epoch_refusal(me, query):
-        return refusal
-    leased = {lease.role for lease in ledger.running_leases()}
-    names = active_roles.select(ledger.roles(limit=-1), ledger.idle_roles(), leased)
-    is_too_long = len(names) > min(reply_bytes // _MIN_BYTES_PER_ROLE[m.ListRegisters], _MAX_ACTIVE_ROLES)
-    registers = () if is_too_long else tuple((name, ledger.register(name)) for name in names)
-    reply = m.RegisterList(query.attempt, *me[:3], registers, is_too_long, me.serial)
-    return _epoch_refusal(ledger.me(), query) or reply
+def _requested_registers(ledger: Ledger, after: str, limit: int) -> list[tuple[str, m.Register]]:
+    """Return a page of all registers, or of a short list (`consensus/active_roles.py`)."""
+    kind, name = after[:1], after[1:]
+    match kind:
+        case active_roles.ACTIVE_ONLY:
+            roles = [role for role in active_names.with_leased(ledger) if role > name]
+        case active_roles.WITH_RECENT:
+            roles = [role for role in active_names.with_recent(ledger) if role > name]
+        case active_roles.IN_RANGE:
+            roles = [role for role in ledger.roles_between(name[:-1], name, limit) if role != VOTER_LIST]
+        case _:
+            return ledger.registers(after, limit)
+    return list(ledger.registers_of(roles[:limit]).items())
 
 
 def _with_horizon(

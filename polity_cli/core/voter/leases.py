@@ -47,12 +47,15 @@ _PLACES = places.PREFIX, places.AFTER_ALL
 _AGE_EVERY_S = 60
 """A reboot extends a long lease by at most this. A lower value would make an idle voter commit more."""
 _IS_OUTDATED = f"""
-at_ms > ?1 OR (boot != '' AND boot != ?2 AND ?2 != '')
-OR (lasts_s > 0 AND (at_ms + 1000 * min(lasts_s, {_AGE_EVERY_S}) <= ?1 OR {_IS_RELEASED}))
+lasts_s > 0 AND (
+    at_ms > ?1 OR (boot != '' AND boot != ?2 AND ?2 != '')
+    OR at_ms + 1000 * min(lasts_s, {_AGE_EVERY_S}) <= ?1 OR {_IS_RELEASED}
+)
 """
 """Selects the leases that `age` rewrites.
 
-They are from an earlier boot, or have ended or aged since they were saved.
+They are from an earlier boot, or have ended or aged since they were saved. A lease without a duration has
+expired for good. Every lock that was ever used leaves one, so no frequent query may read them.
 """
 
 
@@ -208,7 +211,8 @@ def queue(db: LedgerDb, memory: LeaseMemory, role: str, tenure: Tenure) -> place
 def waiters(db: LedgerDb) -> dict[str, tuple[places.Place, ...]]:
     """Return the waiters of all roles that have any, keyed by `places.key_of`."""
     by_key: dict[str, Leases] = {}
-    for name, lease in _load(db, "role BETWEEN ? AND ?", *_PLACES).items():
+    # The plus makes SQLite search the running leases instead of all places.
+    for name, lease in _load(db, "lasts_s > 0 AND +role BETWEEN ? AND ?", *_PLACES).items():
         by_key.setdefault(name[: places.KEY_LENGTH], {})[name] = lease
     return {key: queue for key, leases in by_key.items() if (queue := _places(leases))}
 
@@ -264,10 +268,12 @@ def _save_remainders(db: LedgerDb) -> None:
         # Read the clock under the write lock: a renewal in between would seem to be from the future.
         now_ms = _now_ms()
         boot = boot_id()
-        last_ms = _last_times(db, boot)
+        rows = _rows(db, _IS_OUTDATED, now_ms, boot)
+        has_rebooted = any(row.is_from_earlier_boot(now_ms, boot) for row in rows)
+        last_ms = _last_times(db, boot) if has_rebooted else {}
         released = _released(db)
         remainders = []
-        for row in _rows(db, _IS_OUTDATED, now_ms, boot):
+        for row in rows:
             if row.role in released:
                 left_ms = 0
             elif not row.is_from_earlier_boot(now_ms, boot):
@@ -279,8 +285,9 @@ def _save_remainders(db: LedgerDb) -> None:
 
 
 def _released(db: LedgerDb) -> set[str]:
-    """Return the roles that were released after their latest lease."""
-    return {role for (role,) in db.execute(f"SELECT role FROM lease WHERE {_IS_RELEASED}", types=(str,))}
+    """Return the roles that were released after their latest lease, which still has a duration."""
+    sql = f"SELECT role FROM lease WHERE lasts_s > 0 AND {_IS_RELEASED}"
+    return {role for (role,) in db.execute(sql, types=(str,))}
 
 
 def _last_times(db: LedgerDb, boot: str) -> dict[str, int]:
@@ -304,7 +311,7 @@ def _load(db: LedgerDb, condition: str, *values: str) -> Leases:
     leases: Leases = {}
     for row in rows:
         is_from_earlier_boot = row.is_from_earlier_boot(now_ms, boot)
-        if is_from_earlier_boot and not places.is_place(row.role):
+        if is_from_earlier_boot and row.lasts_s > 0 and not places.is_place(row.role):
             _save_remainders(db)
             return _load(db, condition, *values)
         leases[row.role] = row.node, row.term, 0 if is_from_earlier_boot else row.left_ms(now_ms)
@@ -313,7 +320,7 @@ def _load(db: LedgerDb, condition: str, *values: str) -> Leases:
 
 def _rows(db: LedgerDb, condition: str, *values: str | int) -> list[_LeaseRow]:
     rows = db.execute(f"SELECT * FROM lease WHERE {condition}", values, (str, str, int, int, int, str))
-    return [_LeaseRow(*row) for row in rows]
+    return sorted(_LeaseRow(*row) for row in rows)
 
 
 def _now_ms() -> int:

@@ -40,10 +40,11 @@ from polity_cli.core.consensus.messages import (
     RoleBallots,
     RunningLease,
 )
+from polity_cli.core.consensus.names import is_irregular
 from polity_cli.core.consensus.places import Place, RoleQueue
 from polity_cli.core.consensus.rollback import ROLLED_BACK, serials_for
 from polity_cli.core.consensus.tenure import VOTER_LIST, Tenure
-from polity_cli.core.voter import leases
+from polity_cli.core.voter import indexes, leases
 from polity_cli.core.voter import pages as page_table
 from polity_cli.core.voter import registers as register_table
 from polity_cli.core.voter.bound import LeaseMemory
@@ -102,6 +103,8 @@ class Ledger:
 
     last_list: tuple[object, bytes] = None, b""
     """The handler's cache for its latest list of registers: the key, and the encoded reply."""
+    owners: tuple[object, Mapping[str, str | None]] = None, {}
+    """The cache of `active_names.py`: an epoch, and the role of each use record and work lock."""
 
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
@@ -168,10 +171,27 @@ class Ledger:
         query = "SELECT role FROM register WHERE role > ? AND role < ?"
         return {str(role) for (role,) in self._db.execute(query, (prefix, f"{prefix}\x80"))}
 
-    def roles_beyond_ascii(self) -> list[str]:
-        """Return the known roles whose names are not plain ASCII. Fast even among thousands of roles."""
-        rows = self._db.execute("SELECT role FROM register WHERE length(role) < length(CAST(role AS BLOB))")
-        return [str(role) for (role,) in rows]
+    def roles_between(self, first: str, until: str, limit: int) -> list[str]:
+        """Return at most `limit` known roles in byte order, from `first` up to but excluding `until`."""
+        query = "SELECT role FROM register WHERE role >= ? AND role < ? ORDER BY role LIMIT ?"
+        return [str(role) for (role,) in self._db.execute(query, (first, until, limit))]
+
+    def irregular_roles(self) -> list[str]:
+        """Return the known roles with irregular names (`consensus/names.py`), in byte order."""
+        rows = self._db.execute(f"SELECT role FROM register WHERE {indexes.MAY_BE_IRREGULAR}", types=(str,))
+        return sorted(role for (role,) in rows if is_irregular(role))
+
+    def known_among(self, roles: Collection[str]) -> set[str]:
+        """Return those of the roles that this voter knows."""
+        return register_table.known_among(self._db, roles) - {VOTER_LIST}
+
+    def count_roles(self) -> int:
+        """Return the number of registers, including polity's own."""
+        return int(self._db.execute("SELECT count(*) FROM register")[0][0])
+
+    def registers_of(self, roles: Collection[str]) -> dict[str, Register]:
+        """Return the registers of these roles, as `register` would."""
+        return register_table.of_roles(self._db, roles, self.register(VOTER_LIST))
 
     def registers(self, after: str = "", limit: int = 1000) -> list[tuple[str, Register]]:
         """Return the known roles after `after` in byte order with their registers: at most `limit`."""
@@ -203,9 +223,13 @@ class Ledger:
                 for role, log in logs.items():
                     register_table.add_history(self._db, role, log)
 
-    def idle_roles(self) -> set[str]:
-        """Return the roles that this voter knows to be vacant (`consensus/active_roles.py`)."""
-        return register_table.idle(self._db)
+    def busy_roles(self) -> set[str]:
+        """Return the roles that have had a slot, or may have a holder (`consensus/active_roles.py`)."""
+        return register_table.busy(self._db)
+
+    def recently_vacated(self, limit: int) -> list[str]:
+        """Return up to `limit` vacant roles that have never had a slot, the most recently used first."""
+        return register_table.recently_vacated(self._db, limit)
 
     def has_batch(self, rounds: range, size: int) -> bool:
         """Return whether `size` roles were last accepted at one classic ballot, in one of these rounds."""

@@ -4,7 +4,7 @@ A *register* is the role's Paxos state: the promised and accepted ballots, and t
 tenures.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from polity_cli.core.consensus import horizon, log_copy
@@ -13,6 +13,7 @@ from polity_cli.core.consensus.ballot import FAST, Ballot
 from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
 from polity_cli.core.consensus.messages import Register, RoleBallots
 from polity_cli.core.consensus.tenure import FORGOTTEN, MAX_TERM, VOTER_LIST, Tenure
+from polity_cli.core.voter import indexes
 from polity_cli.core.voter.database import LedgerDb
 from polity_cli.system.clock import time
 
@@ -26,7 +27,6 @@ _TYPES = (
     *(str, str, str, str),  # `slot` and `after_slot` of both tenures
     *(int, int),  # `released` of both tenures
 )
-_SELECT_SOME = "SELECT * FROM register WHERE role IN ({})"
 _ROLES_PER_STATEMENT = 64
 """SQLite limits the number of variables in a statement."""
 _SELECT_VOTES = f"SELECT * FROM register WHERE accepted_kind = {FAST}"
@@ -36,12 +36,18 @@ SELECT role, promised_round, promised_by, promised_kind, accepted_round, accepte
     term, holder, claim
 FROM register WHERE role > ? ORDER BY role LIMIT ?
 """
-_SELECT_IDLE = """
-SELECT role FROM register WHERE role != '' AND holder IS NULL AND (
-    confirmed_term = term
-    OR EXISTS (SELECT 1 FROM seen WHERE seen.role = register.role AND seen.term = register.term AND is_chosen)
-    OR NOT EXISTS (SELECT 1 FROM seen WHERE seen.role = register.role AND seen.holder IS NOT NULL)
-)
+# One statement, because a role may pass from one of its parts to the other. The log has every accepted
+# vacancy, and on a new voter only the log shows which of them are chosen.
+_SELECT_BUSY = f"""
+SELECT role FROM register WHERE {indexes.IS_HELD_OR_SCHEDULED}
+UNION ALL
+SELECT role FROM seen CROSS JOIN register USING (role, term)
+WHERE {indexes.IS_UNCONFIRMED_VACANCY} AND confirmed_term != term
+AND NOT EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.term = seen.term AND is_chosen)
+AND EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.holder IS NOT NULL)
+"""
+_SELECT_RECENT = f"""
+SELECT role FROM register WHERE {indexes.IS_VACANT_LOCK} ORDER BY accepted_round DESC, role DESC LIMIT ?
 """
 _HAS_BATCH = f"""
 SELECT 1 FROM register WHERE accepted_round >= ? AND accepted_round < ? AND accepted_kind != {FAST}
@@ -118,14 +124,23 @@ def of_row(db: LedgerDb, row: tuple[Any, ...]) -> Register:
 
 def of_roles(db: LedgerDb, roles: Collection[str], voter_list: Register) -> dict[str, Register]:
     """Return the registers of these roles with the horizons of the voter list's register applied."""
+    known = {row[0]: of_row(db, row) for row in _rows_of(db, "*", roles)}
+    horizons = voter_list.confirmed_ballot, horizon.accepted(voter_list)
+    return {role: horizon.applied(known.get(role), *horizons) for role in roles}
+
+
+def known_among(db: LedgerDb, roles: Collection[str]) -> set[str]:
+    """Return those of the roles that have a register."""
+    return {role for (role,) in _rows_of(db, "role", roles)}
+
+
+def _rows_of(db: LedgerDb, columns: str, roles: Collection[str]) -> Iterator[tuple[Any, ...]]:
     names = tuple(roles)
-    result = {}
     for at in range(0, len(names), _ROLES_PER_STATEMENT):
         batch = names[at : at + _ROLES_PER_STATEMENT]
-        for row in db.execute(_SELECT_SOME.format(", ".join("?" * len(batch))), batch):
-            result[row[0]] = of_row(db, row)
-    horizons = voter_list.confirmed_ballot, horizon.accepted(voter_list)
-    return {role: horizon.applied(result.get(role), *horizons) for role in names}
+        yield from db.execute(
+            f"SELECT {columns} FROM register WHERE role IN ({', '.join('?' * len(batch))})", batch
+        )
 
 
 def with_fast_votes(db: LedgerDb) -> dict[str, Register]:
@@ -196,9 +211,14 @@ def has_open_promise(db: LedgerDb, ballot: Ballot) -> bool:
     return bool(db.execute(_HAS_BETWEEN, (*ballot, *ballot)))
 
 
-def idle(db: LedgerDb) -> set[str]:
-    """Return the idle roles (`consensus/active_roles.py`). A new voter has confirmations only in its log."""
-    return {role for (role,) in db.execute(_SELECT_IDLE)}
+def busy(db: LedgerDb) -> set[str]:
+    """Return the roles that have had a slot, or are not idle (`consensus/active_roles.py`)."""
+    return {role for (role,) in db.execute(_SELECT_BUSY, types=(str,))} - {VOTER_LIST}
+
+
+def recently_vacated(db: LedgerDb, limit: int) -> list[str]:
+    """Return the vacant roles without a slot that were last written, the newest first."""
+    return [role for (role,) in db.execute(_SELECT_RECENT, (limit,), (str,)) if role != VOTER_LIST]
 
 
 def has_batch(db: LedgerDb, rounds: range, size: int) -> bool:

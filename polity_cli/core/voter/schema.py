@@ -16,6 +16,7 @@ from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name
+from polity_cli.core.voter import indexes
 from polity_cli.core.voter.connection import LedgerConnection
 from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.hints import Hint, option_or_variable
@@ -219,6 +220,7 @@ def _prepare(db: sqlite3.Connection, path: str, node: str, busy_timeout_s: float
             f"run `polity voters replace {shell_word(owner, node)}`. If {owner} is running elsewhere, "
             "this file is a copy and must not be used: move it away with those files",
         )
+    indexes.add_missing(db, busy_timeout_s)
 
 
 def _former_name(path: str, node: str, former: str) -> str:

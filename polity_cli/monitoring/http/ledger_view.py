@@ -9,7 +9,8 @@ from concurrent.futures import Future
 from contextlib import closing, suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.core.client.local import entered_record, known_roles
+from polity_cli.core.client.local import current_roles, entered_record
+from polity_cli.core.consensus.active_roles import is_internal
 from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.voter.ledger import Ledger
@@ -23,11 +24,15 @@ T = TypeVar("T")
 
 _PAUSE_S = 0.25
 """The pause after each save. It limits disk writes while holders change frequently."""
+_MAX_FIRST_NAMES = 2000
+"""A ledger of up to this many names is cached in full, which takes about a millisecond."""
 
 
 class _Contents(NamedTuple):
     voter_list: VoterList | None
+    role_count: int
     roles: Sequence[str]
+    irregular: list[str]
 
 
 class LedgerView:
@@ -36,9 +41,10 @@ class LedgerView:
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
         voter list: The voter list that this node's voter uses.
-        role_count: The number of roles in the ledger.
-        names: The names by which clients may ask for the roles in the ledger.
-        beyond_ascii: The names in the ledger that are not plain ASCII.
+        role_count: The number of registers in the ledger.
+        names: The names by which clients may ask for roles without a lookup (`unknown_names.py`). In a large
+            ledger, they lack most of the roles that have long been vacant.
+        irregular: The irregular names in the ledger (`consensus/names.py`).
     """
 
     def __init__(self, loop: EventLoop) -> None:
@@ -46,7 +52,7 @@ class LedgerView:
         self.voter_list: VoterList | None = None
         self.role_count = 0
         self.names: set[str] = set()
-        self.beyond_ascii: list[str] = []
+        self.irregular: list[str] = []
         self._loop = loop
         self._disk = Worker("http-ledger")
         self._has_work = asyncio.Event()
@@ -102,9 +108,9 @@ class LedgerView:
 
     def _update_cache(self, contents: _Contents) -> None:
         self.voter_list = contents.voter_list
-        self.role_count = len(contents.roles)
-        self.beyond_ascii = [role for role in contents.roles if not role.isascii()]
-        self.names = {*contents.roles, *map(composed, self.beyond_ascii), *map(as_seen, self.beyond_ascii)}
+        self.role_count = contents.role_count
+        self.irregular = irregular = contents.irregular
+        self.names = {*contents.roles, *irregular, *map(composed, irregular), *map(as_seen, irregular)}
 
 
 def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
@@ -116,9 +122,12 @@ def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: o
 
 
 def _contents(ledger: Ledger) -> _Contents:
-    return _Contents(entered_record(ledger), known_roles(ledger))
+    roles = [role for role in ledger.roles(limit=_MAX_FIRST_NAMES) if not is_internal(role)]
+    if (role_count := ledger.count_roles()) > _MAX_FIRST_NAMES:
+        roles += current_roles(ledger)
+    return _Contents(entered_record(ledger), role_count, roles, ledger.irregular_roles())
 
 
 def _held_claims(ledger: Ledger, node: str) -> dict[str, bytes]:
-    tenures = ((role, register.tenure) for role, register in ledger.registers(limit=-1) if role)
+    tenures = ((role, register.tenure) for role, register in ledger.registers_of(ledger.busy_roles()).items())
     return {composed(role): tenure.claim for role, tenure in tenures if tenure.holder == node}

@@ -20,7 +20,7 @@ from polity_cli.system.stop import Stop
 TIMEOUT_S = 1.5
 """The timeout for a query. A slower answer is of little use to a load balancer."""
 _VIEW_MAX_AGE_S = 10.0
-"""The maximum age of the ledger view while clients are active. Reloading is slow with many roles."""
+"""The maximum age of the ledger view while clients are active."""
 _SERF_FALLBACK_S = 0.25
 """The timeout for calls to Serf when the agent's direct connections can be used instead."""
 _RELOAD_S = 0.1
@@ -96,7 +96,7 @@ class Quorum:
         with self._session() as session:
             deadline = Deadline(TIMEOUT_S)
             resolver = Resolver(
-                lambda: self._view.beyond_ascii, lambda name: session.tenure_of(name, deadline=deadline)
+                lambda: self._view.irregular, lambda name: session.tenure_of(name, deadline=deadline)
             )
             try:
                 return resolver.meant(session.name_of(role, deadline=deadline))

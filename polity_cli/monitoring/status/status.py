@@ -16,6 +16,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.membership.advice import advice_on_voters, summary
 from polity_cli.core.membership.voters import VoterListStatus, answering_voters
 from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.transport.port import Node
 from polity_cli.core.transport.slow_agent import is_large_cluster
 from polity_cli.core.wire.report import NodeReport
@@ -30,15 +31,14 @@ from polity_cli.system.waits import waiting_for
 
 _MIN_CACHE_S = 2.0
 """The minimum cache time limits the load on the voters, while keeping the status page responsive."""
-_MAX_CACHE_S = 14.0
-"""The maximum cache time. It is less than the common scrape interval of Prometheus, 15 s."""
+_MAX_CACHE_S = 10.0
+"""The maximum cache time, and so the longest delay of an alert, however much a read costs."""
+_MAX_CONSTANT_CACHE_S = _MAX_CACHE_S / 2
+"""The same for notifications, which need two reads to confirm a problem."""
 _TARGET_CPU_SHARE = 0.001
 """The share of a core that reads should take. If a read takes 10 ms, its result is cached for 10 s."""
-_MAX_CPU_SHARE = 0.01
-"""The largest share of a core that reads may take.
-
-It overrides `_MAX_CACHE_S`, which becomes necessary with thousands of roles.
-"""
+_CONSTANT_CPU_SHARE = 0.01
+"""The same for notifications."""
 _SERF_TIMEOUT_S = 5.0
 """The timeout for calls to Serf.
 
@@ -78,8 +78,7 @@ class StatusView(NamedTuple):
 class Status:
     """Reads and caches the state of the cluster. Set `is_once` to allow a single read more time.
 
-    Set `is_constant` for a reader that polls continuously at its own interval. Only `_MAX_CPU_SHARE` then
-    limits how often the voters are queried.
+    Set `is_constant` for a reader that polls continuously at its own interval. It gets a shorter cache time.
     """
 
     def __init__(
@@ -98,7 +97,7 @@ class Status:
         self._previous_cpu_s = 0.0
         self._node: str | None = None
         self._cluster_id: bytes | None = None
-        self._survey = StatusSurvey(is_once=is_once, is_constant=is_constant)
+        self._survey = StatusSurvey(is_once=is_once)
         self._facts: list[RoleFacts] = []
         self._nodes: list[dict[str, object]] = []
         self._roles: list[dict[str, object]] = []
@@ -120,11 +119,9 @@ class Status:
 
     def _cache_s(self, cost_s: float) -> float:
         """Return how long to keep the result of a read that takes `cost_s` of processor time."""
-        least_s = cost_s / _MAX_CPU_SHARE
         if self._is_constant:
-            return least_s
-        wanted_s = min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S)
-        return max(wanted_s, least_s, _MIN_CACHE_S)
+            return min(cost_s / _CONSTANT_CPU_SHARE, _MAX_CONSTANT_CACHE_S)
+        return max(min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S), _MIN_CACHE_S)
 
     def _ask(self) -> StatusView:
         """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
@@ -181,11 +178,11 @@ class Status:
         """
         self._reset_if_cluster_changed(session.voter_list(deadline=Deadline(_ROLES_TIMEOUT_S)).polity)
         try:
-            tenures = session.holders(deadline=Deadline(self._list_timeout_s(voters)))
+            tenures = read_active(session, Deadline(self._list_timeout_s(voters)), with_recent=True)
         except NoQuorum:
             self._survey.ask_nodes(session, self._reporters_without_quorum(session))
             if self._confirmed_at is None:
-                self._update_roles(session, own_voter.tenures(session), has_quorum=False)
+                self._update_roles(session, own_voter.current_tenures(session), has_quorum=False)
             raise
         self._confirmed_at = int(time())
         self._survey.ask_nodes(session)
@@ -209,7 +206,7 @@ class Status:
         self._cluster_id = cluster_id
         self._confirmed_at = None
         self._roles = []
-        self._survey = StatusSurvey(is_once=self._is_once, is_constant=self._is_constant)
+        self._survey = StatusSurvey(is_once=self._is_once)
 
     def _list_timeout_s(self, voters: VoterListStatus | None) -> float:
         if voters is None or voters.quorum_margin < 0:

@@ -28,15 +28,10 @@ from polity_cli.system.clock import Deadline, monotonic, time
 _QUEUES_TIMEOUT_S = 2.0
 _IDLE_TIMEOUT_S = 1.5
 """These limits are short, because the roles must also be listed before a scrape times out."""
-_NOTIFY_MAX_AGE_S = 60.0
-"""The maximum age of a node's inspection for notifications.
+_MAX_INSPECTION_AGE_S = 8.0
+"""The maximum age of a node's inspection for the status page, the metrics and notifications.
 
-They must not cause constant writes on every node, and they send a warning only after minutes anyway.
-"""
-_PAGE_MAX_AGE_S = 8.0
-"""The maximum age of a node's inspection for the status page and the metrics.
-
-Each inspection causes a write on every node. With this value, a hung disk still shows within 15 s.
+Each inspection causes a write on every node, but an older one would delay the alert for a failed disk.
 """
 _ONE_SHOT_TIMEOUT_S = 10.0
 """A one-shot command gets more time, because no scrape is waiting and no later read can finish the work."""
@@ -71,11 +66,9 @@ class StatusSurvey:
     drained nodes. `reports` are those of the latest `ask_nodes`.
     """
 
-    def __init__(self, *, is_once: bool, is_constant: bool = False) -> None:
+    def __init__(self, *, is_once: bool) -> None:
         self._is_once = is_once
-        self._max_age_s = _NOTIFY_MAX_AGE_S if is_constant else _PAGE_MAX_AGE_S
-        if is_once:
-            self._max_age_s = NOW_S
+        self._max_age_s = NOW_S if is_once else _MAX_INSPECTION_AGE_S
         self._idle = IdleRoles(self._now)
         self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
@@ -97,7 +90,7 @@ class StatusSurvey:
         self._asked_s = monotonic()
 
     def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
-        """Return the facts about each role. `listed` are the tenures of all registers.
+        """Return the facts about each role. `listed` is the result of `read_active`.
 
         Without `may_ask`, only this node's ledger is read.
         """

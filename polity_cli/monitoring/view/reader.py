@@ -9,6 +9,7 @@ from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.consensus.drain_marks import is_mark, mark_of, roles_in
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.drains import list_drained
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.seats import split_seat
@@ -58,12 +59,12 @@ def read_view(
     The registers are read before the reports, so that no report is older than its node's term.
 
     Args:
-        seats: The seats, by the names that the voters know. The default is all roles on all nodes.
+        seats: The seats, by the names that the voters know. The default is all active roles.
         depth: Which of the pure functions the caller will use.
         target: The only standby of interest. The holders are always asked for their reports; without a
             target, so are all nodes in the queues.
         all_nodes: Ask every live node for its report.
-        registers: The result of `Session.holders`, if the caller already has it.
+        registers: The result of `read_active`, if the caller already has it.
         reports: The reports of all nodes, if the caller already has them.
         fresh_s: Have each node check its disk and configuration, unless it did so this recently.
         is_for_display: Nothing will act on the view, so save queries about nodes that send no report.
@@ -118,7 +119,7 @@ def _read_registers(
     session: Session, seats: Collection[str] | None, depth: Depth, target: str | None, deadline: Deadline
 ) -> dict[str, Tenure]:
     if seats is None:
-        return session.holders(deadline=deadline.within(DEFAULT_TIMEOUT_S))
+        return read_active(session, deadline.within(DEFAULT_TIMEOUT_S))
     names = [*seats, *map(lock_of, seats)]
     registers = {}
     if depth >= Depth.STANDBYS and target is not None:

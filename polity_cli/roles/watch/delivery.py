@@ -84,7 +84,7 @@ class DeliveryWorker(threading.Thread):
                 if now_s < self._paused_until_s:
                     self._outbox.updated.wait(self._paused_until_s - now_s)
                     continue
-                for change in self._outbox.pending(self.sink.name):
+                for change in self._outbox.iter_pending(self.sink.name):
                     # Retries are kept by role, so that later changes of the role wait too.
                     retry = self._retries.get(change.role)
                     if retry is None or retry.due_s <= now_s:

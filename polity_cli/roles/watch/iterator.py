@@ -99,10 +99,9 @@ class Feed:
 
     def _pop_change(self) -> RoleChange | None:
         with self._outbox.updated:
-            if not (pending := self._outbox.pending(_SINK)):
-                return None
-            self._outbox.mark_delivered(_SINK, pending[0])
-            return pending[0]
+            if change := next(self._outbox.iter_pending(_SINK), None):
+                self._outbox.mark_delivered(_SINK, change)
+            return change
 
     def _notify(self) -> None:
         with self._outbox.updated:

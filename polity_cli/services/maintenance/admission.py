@@ -10,6 +10,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import drained_in, mark_of
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.drains import is_drained
 from polity_cli.services.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.services.maintenance.retry_loop import Obstacle, operation_deadline, tenure_or_raise
@@ -40,7 +41,7 @@ class DrainAdmission:
 
     def write_drain_mark(self, session: Session) -> Obstacle | None:
         """Write the mark in a new term, so that no other drain of this node can roll it back."""
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = read_active(session, operation_deadline())
         earlier = drained_in(tenures).get(self._node)
         check_no_pin_on(session, self._node, tenures)
         if earlier is None:
@@ -69,7 +70,7 @@ class DrainAdmission:
         self._created_term = tenure.term
         self.own_term = tenure.term
         self._undo_reason = None
-        return self._undo_if_checks_fail(session, session.holders(deadline=operation_deadline()))
+        return self._undo_if_checks_fail(session, read_active(session, operation_deadline()))
 
     def _start_own_term(self, session: Session, earlier: Tenure) -> Obstacle | None:
         outcome = session.transfer(

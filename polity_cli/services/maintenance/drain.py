@@ -16,6 +16,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import drained_in
 from polity_cli.core.consensus.names import known_as
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, Tenure, check_name
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.errors import BadInput, Pinned
 from polity_cli.hints import Hint
 from polity_cli.roles.run.takeover import DeadRunDetector
@@ -71,7 +72,7 @@ class Drain:
 
     def _check_movable(self, session: Session) -> None:
         """Raise an error, before changing anything, if the node holds a role that a drain cannot move."""
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = read_active(session, operation_deadline())
         check_no_pin_on(session, self.node, tenures)
         if self.node not in drained_in(tenures):
             check_none_elected(session, self.node, tenures, self.kept)
@@ -97,7 +98,7 @@ class Drain:
 
     def _resolve_node(self, session: Session) -> None:
         """Resolve the node's name, and fail immediately if no quorum is possible without the node."""
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = read_active(session, operation_deadline())
         self._tenures_at_start = tenures
         known = {voter.node for voter in session.voter_list().voters}
         known |= {member.name for member in session.members()}
@@ -121,7 +122,7 @@ def undrain(session: Session, node: str | None, reason: str, deadline: Deadline)
     known = {member.name for member in session.members()}
     known |= {voter.node for voter in session.voter_list(deadline=deadline).voters}
     if given_name and given_name not in known:  # Serf forgets a node after a day
-        known |= drained_in(session.holders(deadline=deadline)).keys()
+        known |= drained_in(read_active(session, deadline)).keys()
     name = _node_named(session, given_name, known)
     return name, remove_mark(session, name, reason, deadline=deadline)
 

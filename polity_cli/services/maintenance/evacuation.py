@@ -18,6 +18,7 @@ from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import is_lock, lock_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import StillWorking
 from polity_cli.hints import Hint
@@ -141,7 +142,7 @@ class Evacuation:
         return self.services.failure is not None
 
     def _read_tenures(self, session: Session) -> dict[str, Tenure]:
-        return session.holders(deadline=operation_deadline())
+        return read_active(session, operation_deadline())
 
     def _obstacle_to_shutdown(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         return self._checks.obstacle_to_shutdown(session, tenures)

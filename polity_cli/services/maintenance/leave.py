@@ -23,7 +23,7 @@ from polity_cli.core.membership.policy import can_shrink
 from polity_cli.core.membership.reconcile import reconcile
 from polity_cli.core.membership.voters import answering_voters, carry_out
 from polity_cli.core.operations import leave_tags
-from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.log_copy import wait_for_log_copies
 from polity_cli.core.operations.voter_list import reread_voter_list
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
@@ -74,7 +74,6 @@ class NodeRetirement:
         """Whether the latest step found a job or a lock running on the node."""
         self.evacuation: LeaveEvacuation | None = None
         self._drain = drain
-        self._roles = ActiveRoleReader()
         self._was_leaving = False
         self._settings = settings
         self._deadline = deadline
@@ -115,7 +114,7 @@ class NodeRetirement:
 
     def _check_work(self, session: Session, local_node: Node) -> None:
         """Raise StillWorking if the node runs something that this command would not get rid of."""
-        tenures = self._roles.read(session, operation_deadline())
+        tenures = read_active(session, operation_deadline())
         if self.evacuation is not None:
             self.evacuation.check_movable(session, tenures)
             if local_node.is_leaving and not local_node.is_retired:
@@ -172,7 +171,7 @@ class NodeRetirement:
         """Release the roles and the vote. Returns None once a quorum shows that the node has neither."""
         leave_tags.keep_announced(session)
         try:
-            tenures = self._roles.read(session, operation_deadline())
+            tenures = read_active(session, operation_deadline())
         except NotFounded:
             return None
         voter_list = session.voter_list()

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
-from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.errors import Pinned, StillWorking
 from polity_cli.monitoring.view.reader import Depth, read_view
 from polity_cli.monitoring.view.standbys import standbys
@@ -31,7 +31,6 @@ class LeaveEvacuation(Evacuation):
         request = DrainRequest(node, "it is leaving the cluster", force=False, kept=enclosing_run())
         services = MovedServices(node, leave_wording(node))
         super().__init__(request, NodeChecks(node, dead_runs), services, dead_runs)
-        self._roles = ActiveRoleReader()
 
     def check_movable(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Raise StillWorking if a service on the node is pinned or has no standby."""
@@ -62,7 +61,7 @@ class LeaveEvacuation(Evacuation):
         return "; ".join([f"{seat} has no standby", *causes])
 
     def _read_tenures(self, session: Session) -> dict[str, Tenure]:
-        return self._roles.read(session, operation_deadline())
+        return read_active(session, operation_deadline())
 
     def _check_not_undone(self, tenures: Mapping[str, Tenure]) -> None:
         """Do nothing, because there is no mark. `leave.py` checks the tag before each step."""

@@ -12,6 +12,7 @@ from polity_cli.core.client.session import TENURES, Session
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.monitoring.view.queues import read_queue_view
 from polity_cli.monitoring.view.reader import Depth, read_view
@@ -99,7 +100,7 @@ class MovedServices:
 
     def track_earlier_moves(self, session: Session) -> None:
         """Track the services moved by an earlier drain, which may have exited before they were up."""
-        tenures = session.holders(deadline=operation_deadline())
+        tenures = read_active(session, operation_deadline())
         marks = session.tenures(mark_of(self._node), deadline=operation_deadline())
         drained_at = min((mark.at for mark in takewhile(lambda mark: mark.holder, marks)), default=0)
         self.track_moves_since(session, tenures, drained_at)

@@ -15,6 +15,7 @@ from polity_cli.core.consensus.operation import Purpose
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_role
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.seats import seat_name, split_seat
 from polity_cli.core.wire.fence import Fence
@@ -386,7 +387,7 @@ def _has_supervisor(session: Session, seat: str) -> bool:
 
 def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
     """Return the seats of these roles, or of all managed services. A seat has no lock until it starts."""
-    tenures = session.holders(deadline=operation_deadline())
+    tenures = read_active(session, operation_deadline())
     view = read_view(session, roles or None, depth=Depth.PROGRESS, all_nodes=True, registers=tenures)
     seats = {seat for seat in tenures if not view.lock(seat).is_vacant}
     seats |= {seat for seat, role in tenures.items() if lock_of(seat) in tenures and not role.is_vacant}
@@ -399,7 +400,7 @@ def _seats_of(session: Session, roles: Sequence[str]) -> list[str]:
 
 def _read_cases(session: Session, seats: Sequence[str]) -> list[Case]:
     """Return a `Case` for each seat, from one view whose work locks were confirmed by `_finalize_tenure`."""
-    registers = session.holders(deadline=operation_deadline())
+    registers = read_active(session, operation_deadline())
     logs = {}
     for seat in seats:
         registers[seat] = session.tenure_of(seat, deadline=operation_deadline())

@@ -8,10 +8,10 @@ from random import Random
 
 import pytest
 
-from polity_cli.core.consensus import active_roles, listing
+from polity_cli.core.consensus import active_roles
 from polity_cli.core.consensus.messages import Accept
 from polity_cli.core.consensus.tenure import VACANT
-from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
@@ -43,7 +43,7 @@ def simulate(cluster, seeds=range(150)):
                 known = operation(role, deadline=Deadline(2)).tenure or known
             cluster.on_ask = lambda message: None
 
-            listed = ActiveRoleReader().read(session(), Deadline(15)).get(role)
+            listed = read_active(session(), Deadline(15)).get(role)
             if listed is not None and listed.term < known.term:
                 raise Violation(f"outdated: seed {seed} lists {listed} after {known}")
             if listed is None and not known.is_vacant and session().tenure_of(role) == known:
@@ -57,20 +57,20 @@ def test_the_list_is_correct(simulated):
 
 
 def test_a_voter_that_trusts_a_proposed_vacancy_is_found(simulated, monkeypatch):
-    def idle_roles(ledger):
-        return {role for role, register in ledger.registers(limit=-1) if register.tenure.is_vacant}
+    def busy_roles(ledger):
+        return {role for role, register in ledger.registers(limit=-1) if not register.tenure.is_vacant}
 
-    monkeypatch.setattr(MemoryLedger, "idle_roles", idle_roles)
+    monkeypatch.setattr(MemoryLedger, "busy_roles", busy_roles)
     with pytest.raises(Violation, match=r"^omitted"):
         simulate(simulated(3))
 
 
 def test_a_reader_that_needs_no_quorum_for_a_role_is_found(simulated, monkeypatch):
-    def read(answers, voter_list):
+    def read(answers, voter_list, after, cut):
         registers = sorted(
             (pair for answer in answers for pair in answer.registers), key=lambda pair: pair[1].accepted
         )
-        return listing.Listing({role: register.tenure for role, register in registers}, [], cut=None)
+        return active_roles.ActivePage({role: register.tenure for role, register in registers}, {})
 
     monkeypatch.setattr(active_roles, "read", read)
     with pytest.raises(Violation, match=r"^outdated"):

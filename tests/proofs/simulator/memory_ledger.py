@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import nullcontext
+from fnmatch import fnmatchcase
 from math import ceil
 
 from polity_cli.core.consensus import horizon, log_copy, places
 from polity_cli.core.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.messages import NO_POLITY, Leased, Register, RoleBallots, RunningLease
+from polity_cli.core.consensus.names import is_irregular
 from polity_cli.core.consensus.tenure import MAX_TERM, VOTER_LIST
 from polity_cli.core.voter import leases
 from polity_cli.core.voter.ledger import Ledger, Transaction
@@ -55,15 +57,24 @@ class MemoryLedger(Ledger):
         roles = [register for role, register in self._registers.items() if role != VOTER_LIST]
         return any(register.accepted < ballot <= register.promised for register in roles)
 
-    def idle_roles(self):
+    def busy_roles(self):
         held = {role for (role, _, _), entry in self._history.items() if entry.holder}
         chosen = {(role, term) for (role, term, _), entry in self._history.items() if entry.is_chosen}
         return {
             role
             for role, (_, _, tenure, _, confirmed) in self.registers(limit=-1)
-            if tenure.is_vacant
-            and (confirmed.term == tenure.term or (role, tenure.term) in chosen or role not in held)
+            if not tenure.is_vacant
+            or (tenure.slot and not fnmatchcase(role, "polity:use:* lock *"))
+            or (confirmed.term != tenure.term and (role, tenure.term) not in chosen and role in held)
         }
+
+    def recently_vacated(self, limit):
+        vacant = [
+            (register.accepted.round, role)
+            for role, register in self.registers(limit=-1)
+            if register.tenure.is_vacant and not (register.tenure.slot or register.tenure.is_unused)
+        ]
+        return [role for _, role in sorted(vacant, reverse=True)[:limit]]
 
     def has_batch(self, rounds, size):
         counts = Counter(register.accepted for register in self._registers.values())
@@ -72,8 +83,20 @@ class MemoryLedger(Ledger):
     def me(self):
         return self._me
 
-    def roles_beyond_ascii(self):
-        return [role for role in self.roles(limit=-1) if not role.isascii()]
+    def irregular_roles(self):
+        return list(filter(is_irregular, self.roles(limit=-1)))
+
+    def roles_between(self, first, until, limit):
+        return sorted(role for role in self._registers if first <= role < until)[:limit]
+
+    def known_among(self, roles):
+        return (self._registers.keys() & roles) - {VOTER_LIST}
+
+    def count_roles(self):
+        return len(self._registers)
+
+    def registers_of(self, roles):
+        return {role: self.register(role) for role in roles}
 
     def roles_with_prefix(self, prefix):
         return {role for role in self._registers if role.startswith(prefix)}

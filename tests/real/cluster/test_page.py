@@ -50,7 +50,6 @@ def url(nodes, monkeypatch):
     """The address of a server that shows what n1 sees."""
     monkeypatch.setattr("polity_cli.monitoring.status.status._MIN_CACHE_S", 0)
     monkeypatch.setattr("polity_cli.monitoring.status.status._TARGET_CPU_SHARE", 1000)
-    monkeypatch.setattr("polity_cli.monitoring.status.status._MAX_CPU_SHARE", 1000)
     with serving(web.routes(settings.load(environ=nodes["n1"].env), Durations())) as address:
         yield "http://{}:{}/".format(*address)
 

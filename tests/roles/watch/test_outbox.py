@@ -11,7 +11,7 @@ import pytest
 
 from polity_cli.core.client.addresses import Contact
 from polity_cli.errors import BadConfiguration, Busy
-from polity_cli.roles.watch import outbox as outbox_module
+from polity_cli.roles.watch import sink_state
 from polity_cli.roles.watch.outbox import Outbox
 from tests.support.watching import POLITY, add
 
@@ -244,7 +244,7 @@ def test_an_error_names_a_folder_that_cannot_be_used(tmp_path: Path) -> None:
 def test_superseded_changes_are_dropped_when_too_many_are_pending(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(outbox_module, "MAX_PENDING", 3)
+    monkeypatch.setattr(sink_state, "MAX_PENDING", 3)
     outbox = Outbox(str(path), ("a",))
     add(outbox, "once", 1)
     for term in range(1, 5):

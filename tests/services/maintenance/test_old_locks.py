@@ -15,7 +15,7 @@ from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.membership.reconcile import reconcile
 from polity_cli.core.operations import leave_tags
-from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.voter import handler
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.wire.frames import REPLY_BYTES
@@ -48,7 +48,7 @@ def propose(ledger, role, tenure):
 
 
 def read(cluster):
-    return ActiveRoleReader().read(cluster.session("n1"), Deadline(15))
+    return read_active(cluster.session("n1"), Deadline(15))
 
 
 @pytest.fixture
@@ -120,7 +120,7 @@ def test_a_service_is_found_if_no_voter_knows_all_of_its_registers(aged, name, t
 
 @pytest.mark.parametrize("message_bytes", [5000, REPLY_BYTES])
 def test_older_voters_send_the_full_list(aged, monkeypatch, message_bytes):
-    monkeypatch.setattr(handler, "_list_active", handler._list)
+    monkeypatch.setattr(handler, "_requested_registers", lambda ledger, *page: ledger.registers(*page))
     aged.message_bytes = message_bytes
     decide(aged, "report", HELD)
     assert read(aged) == aged.session("n1").holders()
@@ -133,7 +133,7 @@ def test_a_role_is_idle_unless_the_voter_has_seen_a_holder_that_may_remain(ledge
         propose(ledger, role, RECALLED)
     handler.handle(ledger, m.Announce(POLITY, 1, "confirmed", BALLOT._replace(round=2), RECALLED))
     ledger.add_history(POLITY, {"logged": [entry_of(RECALLED, 0, is_chosen=True)]})
-    assert ledger.idle_roles() == {"confirmed", "logged", "carried"}
+    assert ledger.busy_roles() == {"held", "proposed"}
 
 
 def test_a_batch_shares_one_classic_ballot(ledger):

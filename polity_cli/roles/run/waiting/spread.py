@@ -23,6 +23,7 @@ from polity_cli.core.consensus.places import Place, RoleQueue
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.seats import role_of_seat
 from polity_cli.core.operations.waiters import queue_of, tenures_in_ledger
 from polity_cli.errors import NoQuorum
@@ -162,7 +163,7 @@ class StandbyBalancer:
 
         Reading each queue costs a query, so the queues are read only after a change.
         """
-        tenures = session.holders(deadline=deadline)
+        tenures = read_active(session, deadline)
         before = self._holders
         self._holders = {seat: tenure.holder for seat, tenure in services_in(tenures).items()}
         if self._computations > 1 and self._holders == before:

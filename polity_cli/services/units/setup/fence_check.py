@@ -4,6 +4,7 @@ import os
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.errors import StillWorking
 from polity_cli.services.units import watchdog_owner
 from polity_cli.services.units.fences import watchdog, watchdog_devices
@@ -19,7 +20,7 @@ def check_node_is_idle(session: Session, deadline: Deadline) -> None:
     hint = "run `polity drain` first. It also checks that the cluster can do without this node"
     if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:
         raise StillWorking(f"the fence was not tested: {session.node} is not drained", hint=hint)
-    tenures = session.holders(deadline=deadline).values()
+    tenures = read_active(session, deadline).values()
     has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
     supervisors = map(state_of, ManagedService.all())
     if has_run or watchdog_owner.claims() or any(state.may_have_active_resources for state in supervisors):

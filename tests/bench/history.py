@@ -1,0 +1,241 @@
+"""`scripts/bench history`: what commands, library calls and HTTP requests cost beside many vacant locks.
+
+A cost is the CPU time of the caller and of all three agents, and the traffic on loopback. It includes what
+the agents do meanwhile, so each case counts its cheapest round, and the case `idle` shows that background.
+"""
+
+import resource
+import sys
+import time
+import urllib.error
+import urllib.request
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple
+
+from polity_cli import Polity
+from polity_cli.core.config.paths import file_of
+from polity_cli.core.voter.ledger import Ledger, ledger_path
+from polity_cli.devcluster import DevCluster
+from polity_cli.roles.watch.sink_state import SinkState
+from polity_cli.roles.watch.state_file import StateFile, WatchState
+from tests.bench.nodes import LIMIT_S, processor_s, wait
+from tests.support.history import old_name, repeat_role
+from tests.support.http_nodes import PORT, host_of, url_of
+
+SIZES = 100, 10_000, 100_000
+SETUPS = "http", "notify", "watch"
+"""Each has the tables of the ones before it. The watcher follows all roles, on one node."""
+_AGENT = (
+    "/bin/sh",
+    "-c",
+    'POLITY_CONFIG=$POLITY_STATE_DIR/polity.toml exec "$0" -m polity_cli agent',
+    sys.executable,
+)
+_SAMPLE = "sample"
+_IDLE_S = 15
+"""One poll of a watcher."""
+_STATUS_CACHE_S = 10
+_NOISE = 0.005, 5_000
+"""Less CPU time or traffic than this counts as this much, because Serf's gossip alone varies as much."""
+_LISTS_ALL_ROLES = "roles", "roles --cached", "Polity.roles", "Polity.watch of all"
+
+# `{}` stands for a name that is new in each round. Commands that belong together undo each other.
+_COMMANDS = {
+    "elect, resign": ("elect {}", "resign {}"),
+    "elect, recall, forget": ("elect {}", "recall {}", "forget {}"),
+    "elect of a held role": ("elect primary",),
+    "transfer": ("transfer primary --to n2", "transfer primary --to n1"),
+    "who": ("who primary",),
+    "who of an unknown role": ("who {}",),
+    "who --cached": ("who --cached счёт-000002",),
+    "run": ("run {} -- true",),
+    "run of a Cyrillic name": ("run счёт-{} -- true",),
+    "run of a Chinese name": ("run 发票-{} -- true",),
+    "run --seats": ("run import --seats 2 -- true",),
+    "run --slot-id": ("run backup --slot-id {number} -- true",),
+    "slots": ("slots backup",),
+    "log": ("log primary",),
+    "status": ("status",),
+    "metrics": ("metrics",),
+    "doctor": ("doctor",),
+    "members": ("members",),
+    "voters": ("voters",),
+    "job list": ("job list",),
+    "service list": ("service list",),
+    "drain, undrain": ("drain n3", "undrain n3"),
+    "pause, resume": ("pause backup", "resume backup"),
+    "rebalance": ("rebalance",),
+    "pin, unpin": ("pin", "unpin"),
+    "clear": ("clear backup",),
+    "roles": ("roles",),
+    "roles --cached": ("roles --cached",),
+}
+_MAY_FAIL = "doctor", "pin", "unpin", "clear"
+"""These have something to complain about in a cluster without systemd and managed services."""
+
+
+def _hold(polity, name):
+    with polity.hold(name):
+        pass
+
+
+def _watch(polity, *roles):
+    with polity.watch(*roles) as changes:
+        next(changes)
+
+
+_CALLS = {
+    "Polity.hold": _hold,
+    "Polity.hold of a Cyrillic name": lambda polity, name: _hold(polity, f"счёт-{name}"),
+    "Polity.run_election, run_recall_election, forget": lambda polity, name: (
+        polity.run_election(name).result(),
+        polity.run_recall_election(name).result(),
+        polity.forget(name),
+    ),
+    "Polity.run_transfer": lambda polity, _: [
+        polity.run_transfer("primary", to).result() for to in ("n2", "n1")
+    ],
+    "Polity.query_role, tenure": lambda polity, name: (polity.query_role("primary"), polity.tenure(name)),
+    "Polity.query_log, waiters": lambda polity, _: (polity.query_log("primary"), polity.waiters("primary")),
+    "Polity.status": lambda polity, _: polity.status(),
+    "Polity.drain, undrain": lambda polity, _: (polity.drain("n3"), polity.undrain("n3")),
+    "Polity.pause, resume": lambda polity, _: (polity.pause("backup"), polity.resume("backup")),
+    "Polity.watch": lambda polity, _: _watch(polity, "primary"),
+    "Polity.watch of all": lambda polity, _: _watch(polity),
+    "Polity.roles": lambda polity, _: polity.roles(),
+}
+_PATHS = "", "health", "ready", "role/primary", "role/{}", "node-metrics", "status", "metrics"
+
+
+class Cost(NamedTuple):
+    cpu_s: float
+    traffic: int
+
+    def __str__(self):
+        return f"{1000 * self.cpu_s:.0f} ms, {self.traffic / 1000:.0f} kB"
+
+
+def measure_history(report, sizes, setups, patterns, rounds):
+    """Report how much each case that matches a pattern grows from the smallest size to the largest."""
+    costs = {}
+    with DevCluster(3, voters="agent", agent_command=_AGENT, env={"POLITY_TEND": "20"}) as cluster:
+        bench = _Bench(cluster)
+        cases = {name: case for name, case in bench.cases() if any(fnmatchcase(name, it) for it in patterns)}
+        if not cases:
+            sys.exit(f"no case matches; there are: {'; '.join(name for name, _ in bench.cases())}")
+        for size in sorted(sizes):
+            for setup in setups:
+                bench.restart(size, setup)
+                for name, case in cases.items():
+                    cost = bench.measure(name, case, 1 if name in ("idle", *_LISTS_ALL_ROLES) else rounds)
+                    costs.setdefault((setup, name), []).append(cost)
+                    print(f"  {size} names, [{setup}] {name}: {cost}", file=sys.stderr, flush=True)
+    for (setup, name), by_size in costs.items():
+        pairs = zip(by_size[0], by_size[-1], _NOISE, strict=True)
+        growth = max(max(last, noise) / max(first, noise) for first, last, noise in pairs)
+        is_linear = name in _LISTS_ALL_ROLES or (setup, name) == ("watch", "idle")
+        bar = max(2, max(sizes) // min(sizes)) if is_linear else 2
+        report.at_most(f"[{setup}] {name}", growth, bar, "x", " | ".join(map(str, by_size)))
+
+
+class _Bench:
+    """A cluster with an elected role, a job, and more and more vacant locks. All cases run on n1."""
+
+    def __init__(self, cluster):
+        self._nodes = cluster.nodes
+        self._node = cluster.nodes[0]
+        self._numbers = count(1)
+        self._size = 0
+        self._polity = None
+        self._run(
+            "found --expect 3 --min-votes 2 --wait", "elect primary", "run backup --slot-id {number} -- true"
+        )
+        self._run(f"run {_SAMPLE} -- true")
+        time.sleep(2)  # the voters note that its lease has ended
+
+    def cases(self):
+        for name, lines in _COMMANDS.items():
+            yield name, lambda lines=lines: self._run(*lines)
+        for name, call in _CALLS.items():
+            yield name, lambda call=call: call(self._polity, f"new-{next(self._numbers)}")
+        for path in _PATHS:
+            yield f"GET /{path.format('UNKNOWN')}", lambda path=path: self._get(path)
+        yield "idle", lambda: time.sleep(_IDLE_S)
+
+    def restart(self, size, setup):
+        if self._polity is not None:
+            self._polity.close()
+        for node in self._nodes:
+            node.kill_voter()
+        for node in self._nodes:
+            repeat_role(_ledger_of(node), _SAMPLE, range(self._size, size))
+            (node.state_dir / "polity.toml").write_text(self._configuration(node, setup))
+        self._size = size
+        if setup == "watch":
+            self._catch_up_watcher()
+        for node in self._nodes:
+            node.start_voter()
+        wait(lambda: self._node.polity("voters", "--ready").returncode == 0, "the voters")
+        self._polity = Polity.connect(self._node.rpc_addr, state_dir=str(self._node.state_dir), vote=False)
+        time.sleep(5)  # the agents connect to each other, and read the status for the first time
+
+    def measure(self, name, case, rounds):
+        costs = []
+        for _ in range(rounds):
+            if name in ("GET /status", "GET /metrics"):
+                time.sleep(_STATUS_CACHE_S)
+            before = self._used()
+            case()
+            costs.append([after - start for start, after in zip(before, self._used(), strict=True)])
+        return Cost(*map(min, zip(*costs, strict=True)))
+
+    def _configuration(self, node, setup):
+        text = f'[http]\nlisten = "{host_of(node)}:{PORT}"\n'
+        if setup != "http":
+            text += '[notify]\nexec = "true"\n'
+        if setup == "watch" and node is self._node:
+            text += '[watch]\nexec = "true"\n'
+        return text
+
+    def _catch_up_watcher(self):
+        """Write the file of a watcher that has reported each lock when it was used."""
+        ledger = Ledger.open(_ledger_of(self._node), self._node.name)
+        terms = dict.fromkeys(map(old_name, range(self._size)), ledger.register(_SAMPLE).tenure.term)
+        state = WatchState(ledger.me().polity.hex(), {"exec": SinkState(terms)})
+        ledger.close()
+        StateFile(file_of(str(self._node.state_dir), "polity", self._node.name, "watch")).replace(state)
+
+    def _run(self, *lines):
+        number = next(self._numbers)
+        for line in lines:
+            words = line.format(f"new-{number}", number=number).split()
+            done = self._node.polity(*words, timeout_s=LIMIT_S)
+            is_expected = words[0] in _MAY_FAIL or (words[0] == "who" and done.returncode == 3)
+            assert done.returncode == 0 or is_expected, (
+                line,
+                done.returncode,
+                done.stdout[-500:],
+                done.stderr,
+            )
+
+    def _get(self, path):
+        url = url_of(self._node) + path.format(f"new-{next(self._numbers)}")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with (
+            suppress(urllib.error.HTTPError),
+            opener.open(url, timeout=LIMIT_S) as response,
+        ):  # 503 is an answer
+            response.read()
+
+    def _used(self):
+        own_s = time.process_time() + sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+        lines = Path("/proc/net/dev").read_text().splitlines()
+        traffic = next(int(line.split()[1]) for line in lines if line.split()[0] == "lo:")
+        return own_s + sum(processor_s(node.voter_pid) for node in self._nodes), traffic
+
+
+def _ledger_of(node):
+    return ledger_path(str(node.state_dir), "polity", node.name)
