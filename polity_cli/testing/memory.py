@@ -103,7 +103,11 @@ class FakeSession(Session):
         # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
         identity = SimpleNamespace(voter=b"")
         ledger = SimpleNamespace(
-            register=self._register, me=lambda: identity, roles=lambda limit: [], history=lambda *_: []
+            register=self._register,
+            me=lambda: identity,
+            roles=lambda limit: [],
+            irregular_roles=list,
+            history=lambda *_: [],
         )
         self.ledger_reader = LedgerReader(cast(Any, ledger))
 

@@ -28,12 +28,10 @@ from tests.support.http_nodes import PORT, host_of, url_of
 SIZES = 100, 10_000, 100_000
 SETUPS = "http", "notify", "watch"
 """Each has the tables of the ones before it. The watcher follows all roles, on one node."""
-_AGENT = (
-    "/bin/sh",
-    "-c",
-    'POLITY_CONFIG=$POLITY_STATE_DIR/polity.toml exec "$0" -m polity_cli agent',
-    sys.executable,
+_SCRIPT = (
+    'export POLITY_CONFIG=$POLITY_STATE_DIR/polity.toml; : >>"$POLITY_CONFIG"; exec "$0" -m polity_cli agent'
 )
+_AGENT = "/bin/sh", "-c", _SCRIPT, sys.executable
 _SAMPLE = "sample"
 _IDLE_S = 15
 """One poll of a watcher."""
@@ -213,7 +211,7 @@ class _Bench:
         for line in lines:
             words = line.format(f"new-{number}", number=number).split()
             done = self._node.polity(*words, timeout_s=LIMIT_S)
-            is_expected = words[0] in _MAY_FAIL or (words[0] == "who" and done.returncode == 3)
+            is_expected = words[0] in _MAY_FAIL or (words[0] == "who" and done.returncode == 4)
             assert done.returncode == 0 or is_expected, (
                 line,
                 done.returncode,

@@ -117,9 +117,10 @@ def restore(path, version):
 
 
 def schema(path):
+    """Indexes are left out, because every release reads and writes a ledger with or without them."""
     with contextlib.closing(sqlite3.connect(path)) as db:
         return [
-            *db.execute("SELECT type, name, sql FROM sqlite_master ORDER BY name"),
+            *db.execute("SELECT type, name, sql FROM sqlite_master WHERE type != 'index' ORDER BY name"),
             *db.execute("PRAGMA user_version"),
         ]
 

@@ -37,7 +37,9 @@ class Resolver:
         Returns no forms if there is nothing to choose, and for an ASCII name does not even ask the source.
         Raises BadInput for an unusable name.
         """
-        forms = [] if check_role(role).isascii() else forms_of(role, {composed(role), *self._stored()})
+        forms = [] if check_role(role).isascii() else forms_of(role, self._stored())
+        if forms and composed(role) not in forms:  # it is regular, so the source may have left it out
+            forms.insert(0, composed(role))
         if forms == [composed(role)] and invisible_in(role) is None:
             return {}
         # A name that was only asked for does not count: other voters may not know it.

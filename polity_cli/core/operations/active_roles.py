@@ -23,9 +23,18 @@ def read_active(session: Session, deadline: Deadline, *, with_recent: bool = Fal
     return tenures
 
 
+def list_active(
+    session: Session, deadline: Deadline, *, with_recent: bool
+) -> Mapping[str, Tenure | None] | None:
+    """Return the result of `queries.list_active`, without querying the unsettled roles. Raises NoQuorum."""
+    voter_list = session.voter_list(deadline=deadline)
+    listed = queries.list_active(session.voters, voter_list, with_recent=with_recent, deadline=deadline)
+    session.records.follow(voter_list)
+    return listed
+
+
 def _read_short_list(session: Session, deadline: Deadline, with_recent: bool) -> dict[str, Tenure] | None:
-    with session.records.tracking(deadline) as voter_list:
-        listed = queries.list_active(session.voters, voter_list, with_recent=with_recent, deadline=deadline)
+    listed = list_active(session, deadline, with_recent=with_recent)
     if listed is None:
         return None
     if should_list_in_full(sum(tenure is None for tenure in listed.values()), has_agent=session.has_agent):

@@ -185,10 +185,6 @@ class Ledger:
         """Return those of the roles that this voter knows."""
         return register_table.known_among(self._db, roles) - {VOTER_LIST}
 
-    def count_roles(self) -> int:
-        """Return the number of registers, including polity's own."""
-        return int(self._db.execute("SELECT count(*) FROM register")[0][0])
-
     def registers_of(self, roles: Collection[str]) -> dict[str, Register]:
         """Return the registers of these roles, as `register` would."""
         return register_table.of_roles(self._db, roles, self.register(VOTER_LIST))

@@ -9,8 +9,7 @@ from concurrent.futures import Future
 from contextlib import closing, suppress
 from typing import NamedTuple, TypeVar
 
-from polity_cli.core.client.local import current_roles, entered_record
-from polity_cli.core.consensus.active_roles import is_internal
+from polity_cli.core.client.local import current_roles, entered_record, known_roles
 from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.voter.ledger import Ledger
@@ -24,13 +23,13 @@ T = TypeVar("T")
 
 _PAUSE_S = 0.25
 """The pause after each save. It limits disk writes while holders change frequently."""
-_MAX_FIRST_NAMES = 2000
+_MAX_NAMES = 2000
 """A ledger of up to this many names is cached in full, which takes about a millisecond."""
 
 
 class _Contents(NamedTuple):
     voter_list: VoterList | None
-    role_count: int
+    is_large: bool
     roles: Sequence[str]
     irregular: list[str]
 
@@ -41,15 +40,17 @@ class LedgerView:
     Attributes:
         node: This node's name; empty until `load` has read the ledger.
         voter list: The voter list that this node's voter uses.
-        role_count: The number of registers in the ledger.
+        is_large: Whether the ledger has too many names to cache or list them all.
+        role_count: The number of roles that a list has: all, or only the current ones if it `is_large`.
         names: The names by which clients may ask for roles without a lookup (`unknown_names.py`). In a large
-            ledger, they lack most of the roles that have long been vacant.
+            ledger, they lack the roles that have long been vacant.
         irregular: The irregular names in the ledger (`consensus/names.py`).
     """
 
     def __init__(self, loop: EventLoop) -> None:
         self.node = ""
         self.voter_list: VoterList | None = None
+        self.is_large = False
         self.role_count = 0
         self.names: set[str] = set()
         self.irregular: list[str] = []
@@ -108,7 +109,8 @@ class LedgerView:
 
     def _update_cache(self, contents: _Contents) -> None:
         self.voter_list = contents.voter_list
-        self.role_count = contents.role_count
+        self.is_large = contents.is_large
+        self.role_count = len(contents.roles)
         self.irregular = irregular = contents.irregular
         self.names = {*contents.roles, *irregular, *map(composed, irregular), *map(as_seen, irregular)}
 
@@ -122,10 +124,9 @@ def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: o
 
 
 def _contents(ledger: Ledger) -> _Contents:
-    roles = [role for role in ledger.roles(limit=_MAX_FIRST_NAMES) if not is_internal(role)]
-    if (role_count := ledger.count_roles()) > _MAX_FIRST_NAMES:
-        roles += current_roles(ledger)
-    return _Contents(entered_record(ledger), role_count, roles, ledger.irregular_roles())
+    is_large = len(ledger.roles(limit=_MAX_NAMES + 1)) > _MAX_NAMES
+    roles = current_roles(ledger) if is_large else known_roles(ledger)
+    return _Contents(entered_record(ledger), is_large, roles, ledger.irregular_roles())
 
 
 def _held_claims(ledger: Ledger, node: str) -> dict[str, bytes]:

@@ -11,6 +11,7 @@ from polity_cli.core.client.list_or_query import should_list_for_http
 from polity_cli.core.client.resolver import Resolver
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import VACANT, Tenure
+from polity_cli.core.operations.active_roles import list_active
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.monitoring.http.ledger_view import LedgerView
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s, utc
@@ -32,9 +33,15 @@ _LIST_BACKOFF_S = 10.0, 600.0
 
 
 class ListedTenures:
-    """The tenures of all roles, except the `unsettled` roles, which need a query each."""
+    """The tenures of all roles, except the `unsettled` roles, which need a query each.
 
-    def __init__(self, tenures: Mapping[str, Tenure], unsettled: Collection[str]) -> None:
+    If the list `is_short`, so does every role that it lacks.
+    """
+
+    def __init__(
+        self, tenures: Mapping[str, Tenure], unsettled: Collection[str], *, is_short: bool = False
+    ) -> None:
+        self.is_short = is_short
         self._tenures = tenures
         self._unsettled = set(unsettled)
         non_ascii = [name for name in (*tenures, *unsettled) if not name.isascii()]
@@ -50,7 +57,7 @@ class ListedTenures:
             return None
 
     def _tenure_of(self, name: str) -> Tenure:
-        if name in self._unsettled:
+        if name in self._unsettled or (self.is_short and name not in self._tenures):
             raise KeyError(name)
         return self._tenures.get(name, VACANT)
 
@@ -103,6 +110,11 @@ class Quorum:
             except BadInput:  # no node can ever hold a role of this name, or several roles look like it
                 return role, VACANT
 
+    @property
+    def lists_every_role(self) -> bool:
+        """Whether `all_roles` includes the roles that have long been vacant."""
+        return not self._view.is_large
+
     def is_listing_quicker(self, count: int) -> bool:
         """Return whether listing all roles is probably faster than querying `count` of them."""
         if count < 2 or (self._list_backoff and self._list_backoff.left_s()):
@@ -116,12 +128,22 @@ class Quorum:
         with self._session() as session:
             session.voter_list(deadline=Deadline(TIMEOUT_S))
             with suppress(NoQuorum):  # a query for a single role will show whether there is a quorum
-                if listed := session.list_holders(Deadline(_LIST_TIMEOUT_S)):
+                if listed := self._list(session, Deadline(_LIST_TIMEOUT_S)):
                     self._failed_lists = 0
-                    return ListedTenures(*listed)
+                    return listed
         self._failed_lists += 1
         self._list_backoff = Deadline(backoff_s(self._failed_lists, *_LIST_BACKOFF_S))
         return None
+
+    def _list(self, session: Session, deadline: Deadline) -> ListedTenures | None:
+        if self.lists_every_role:
+            full = session.list_holders(deadline)
+            return None if full is None else ListedTenures(*full)
+        short = list_active(session, deadline, with_recent=True)
+        if short is None:
+            return None
+        tenures = {role: tenure for role, tenure in short.items() if tenure is not None}
+        return ListedTenures(tenures, short.keys() - tenures.keys(), is_short=True)
 
     def date(self, name: str, tenure: Tenure, deadline: Deadline) -> str | None:
         """Return when a tenure started, by the voters' clocks. Query errors propagate."""

@@ -87,6 +87,8 @@ class UnknownNames:
 
 def _query(quorum: Quorum, role: str, may_list: bool) -> ListedTenures | tuple[float, bool]:
     """Return the list of all roles, or else when the voters were asked about `role` and whether it exists."""
-    if may_list and quorum.is_listing_quicker(_MAX_LIST_COST) and (listed := quorum.all_roles()):
+    is_quicker = may_list and quorum.lists_every_role and quorum.is_listing_quicker(_MAX_LIST_COST)
+    listed = quorum.all_roles() if is_quicker else None
+    if listed is not None and not listed.is_short:  # the ledger may have just become large
         return listed
     return boottime_s(), not quorum.role(role)[1].is_initial

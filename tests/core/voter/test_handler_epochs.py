@@ -58,7 +58,7 @@ def test_an_unused_role_accepts_nothing_below_the_membership_promise(ledger, mes
     [
         (m.ListRegisters(*FIRST, ""), "registers"),
         (m.ListBallots(*FIRST, ""), "ballots"),
-        (LIST_ACTIVE, "idle_roles"),
+        (LIST_ACTIVE, "busy_roles"),
         (m.PrepareMany(*FIRST, ballot(5), ("job",)), "change_registers"),
         (m.Renew(*FIRST, "job", "n1", 1, 30), "give_lease"),
     ],

@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 
 from polity_cli.core.consensus.messages import Register
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.voter import schema
+from polity_cli.core.voter import indexes, schema
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.core.voter.schema import SCHEMA_VERSION
 from polity_cli.errors import LedgerError
@@ -302,7 +302,7 @@ def test_an_overwritten_page_is_reported_as_damage(full_path, junk):
         if ledger is not None:
             assert ledger.check()
             ledger.close()
-    assert damaged >= pages - 2
+    assert damaged >= pages - 2 - len(indexes._INDEXES)  # an index of this ledger has one page
 
 
 def test_each_transaction_on_a_damaged_ledger_reports_the_damage(full_path):

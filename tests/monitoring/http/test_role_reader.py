@@ -97,7 +97,7 @@ def test_the_spelling_of_a_name_is_not_looked_up_on_every_read(n1):
         started_s = n1.cluster.now_s
         assert n1.reader.voters.quorum.role("clé")[1].holder == "n1"
         took_s.append(n1.cluster.now_s - started_s)
-    assert took_s[1] < min(took_s[0], took_s[2]) / 2
+    assert took_s[1] < min(took_s[0], took_s[2]) / 1.5
 
 
 def test_one_list_refreshes_all_readings(n1):

@@ -64,10 +64,15 @@ def test_two_clusters_are_reported_even_without_a_quorum(cluster):
     )
 
 
-@pytest.mark.parametrize(("takes_s", "pause_s"), [(0.001, 2), (0.01, 10), (0.1, 14), (0.5, 50)])
-def test_a_costly_read_is_cached_for_longer(cluster, monkeypatch, takes_s, pause_s):
+@pytest.mark.parametrize(
+    ("is_constant", "takes_s", "pause_s"),
+    [(False, 0.001, 2), (False, 0.005, 5), (False, 5, 10), (True, 0.02, 2), (True, 5, 5)],
+)
+def test_a_costly_read_is_cached_for_longer_but_at_most_ten_seconds(
+    cluster, monkeypatch, is_constant, takes_s, pause_s
+):
     replace_source(monkeypatch, thread_time=count(0, takes_s).__next__)
-    reader = status.Status(cluster.settings("n1"))
+    reader = status.Status(cluster.settings("n1"), is_constant=is_constant)
     reader.read()
     cluster.sleep(1000)
     view = reader.read()

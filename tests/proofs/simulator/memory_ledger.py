@@ -92,9 +92,6 @@ class MemoryLedger(Ledger):
     def known_among(self, roles):
         return (self._registers.keys() & roles) - {VOTER_LIST}
 
-    def count_roles(self):
-        return len(self._registers)
-
     def registers_of(self, roles):
         return {role: self.register(role) for role in roles}
 
