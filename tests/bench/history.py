@@ -52,7 +52,7 @@ _COMMANDS = {
     "run": ("run {} -- true",),
     "run of a Cyrillic name": ("run счёт-{} -- true",),
     "run of a Chinese name": ("run 发票-{} -- true",),
-    "run --seats": ("run import --seats 2 -- true",),
+    "run --max": ("run import --max 2 -- true",),
     "run --slot-id": ("run backup --slot-id {number} -- true",),
     "slots": ("slots backup",),
     "log": ("log primary",),

@@ -34,6 +34,8 @@ def screen(view: StatusView, *, shows_all: bool) -> list[str]:
     limit = None if shows_all else _MAX_ROWS
     parts = [_reported_pins(view)] if view.work is None else _work_sections(view.work, limit)
     parts.append(_nodes(view.data, limit))
+    if view.work is not None and view.may_omit_roles:
+        parts.append(["Only recently used vacant roles are counted here. `polity roles` lists all roles."])
     lines: list[str] = []
     for part in parts:
         if part and lines:

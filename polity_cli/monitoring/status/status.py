@@ -12,6 +12,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.explain import recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.active_roles import RECENT_ROLES
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.membership.advice import advice_on_voters, summary
 from polity_cli.core.membership.voters import VoterListStatus, answering_voters
@@ -73,6 +74,12 @@ class StatusView(NamedTuple):
     facts: Sequence[RoleFacts] = ()
     changes: Sequence[HolderChange] = ()
     reports: Mapping[str, NodeReport] = {}
+
+    @property
+    def may_omit_roles(self) -> bool:
+        """Whether there are so many vacant locks and elected roles that older ones may be missing."""
+        tenures = (seat.tenure for facts in self.facts for seat in facts.seats)
+        return sum(tenure.is_vacant and not tenure.slot for tenure in tenures) >= RECENT_ROLES
 
 
 class Status:

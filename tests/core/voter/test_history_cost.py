@@ -9,6 +9,7 @@ from contextlib import closing, contextmanager
 
 import pytest
 
+from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.core.client import local
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus import names
@@ -52,7 +53,7 @@ def open_for_any_thread(path, node):
 
 
 @pytest.fixture
-def cluster(simulated, tmp_path, monkeypatch, request):
+def cluster(simulated, tmp_path, monkeypatch):
     """Three voters with ledgers in SQLite, and a non-voter."""
     ledgers = [
         open_for_any_thread(str(tmp_path / f"sqlite-{node}"), node) for node in ("n1", "n2", "n3", "n4")
@@ -60,7 +61,6 @@ def cluster(simulated, tmp_path, monkeypatch, request):
     cluster = simulated(0, 4)
     for number, ledger in enumerate(ledgers, start=1):
         ledger._db.execute("UPDATE self SET voter = ?", (voter_id(number),))
-        request.addfinalizer(ledger._db.close)
         cluster.add(f"n{number}", ledger)
     monkeypatch.setattr(Ledger, "close", lambda _: None)  # sessions share the voters' connections
     cluster.bootstrap(3, MAJORITY)
@@ -70,7 +70,9 @@ def cluster(simulated, tmp_path, monkeypatch, request):
         handler.handle(cluster.ledger(node), m.Renew(b"attempt1", POLITY, 1, "sample", "n1", 1, 60))
         cluster.ledger(node).age_leases()
     add_old_locks(cluster, range(200))
-    return cluster
+    yield cluster
+    for ledger in ledgers:
+        ledger._db.close()
 
 
 @contextmanager
@@ -205,6 +207,15 @@ def test_the_status_has_the_locks_that_were_used_last(mixed):
     decide(mixed, "a-later", RECALLED, at=LATER + 1)
     vacant = Status(mixed.settings("n2"), is_once=True).read().work.vacant
     assert ("a-later" in vacant, "earlier" in vacant) == (True, False)
+
+
+def test_the_status_says_where_to_find_the_older_locks(simulated):
+    cluster = simulated(3)
+    for count in (RECENT_ROLES - 1, RECENT_ROLES + 1):
+        for number in range(count):
+            decide(cluster, old_name(number), RECALLED)
+        lines = screen(Status(cluster.settings("n1"), is_once=True).read(), shows_all=False)
+        assert ("`polity roles` lists all" in lines[-1]) == (count > RECENT_ROLES)
 
 
 def test_every_stored_form_of_a_name_is_found(mixed):

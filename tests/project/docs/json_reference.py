@@ -149,7 +149,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("services", "[service]", "the state of each service"),
         Key("jobs", "[job]", "the state of each job"),
         _more("held", "[service]", "other roles with a holder"),
-        _more("vacant", "[text]", "the remaining roles"),
+        _more("vacant", "[text]", "the remaining roles; only the 100 most recently used"),
         Key("drained", "[maintenance]", "the drained nodes"),
         Key("leaving", "[maintenance]", "the running nodes on which `polity leave` was run"),
         Key("paused", "[maintenance]", "the paused roles"),
@@ -833,7 +833,11 @@ HTTP: dict[str, tuple[Key, ...]] = {
             "the voter list, as `polity voters` reports it",
         ),
         _more("addresses", "texts by name", "the IP addresses of voters and holders"),
-        Key("roles", "[held role]", "the state of each role"),
+        Key(
+            "roles",
+            "[held role]",
+            "the state of each role, except [old vacant ones](cluster.md#old-role-names)",
+        ),
         _more("changes", "[change]", "recent changes of holders, newest first, excluding scheduled runs"),
         _more(
             "slots",
