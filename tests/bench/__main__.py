@@ -175,7 +175,7 @@ def main() -> None:
         measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "history":
         selection = options.names or SIZES, options.setup or SETUPS, options.case or ["*"]
-        measure_history(report, *selection, rounds=2 if options.quick else 5)
+        measure_history(report, *selection, rounds=3 if options.quick else 5)
     elif options.what == "notify":
         measure_notifications(report, cpu_s)
     elif options.what == "pacemaker":

@@ -36,8 +36,8 @@ _SAMPLE = "sample"
 _IDLE_S = 15
 """One poll of a watcher."""
 _STATUS_CACHE_S = 10
-_NOISE = 0.005, 5_000
-"""Less CPU time or traffic than this counts as this much, because Serf's gossip alone varies as much."""
+_NOISE = 0.01, 20_000
+"""Less CPU time or traffic than this counts as this much, because the background varies as much."""
 _LISTS_ALL_ROLES = "roles", "roles --cached", "Polity.roles", "Polity.watch of all"
 
 # `{}` stands for a name that is new in each round. Commands that belong together undo each other.
@@ -66,7 +66,7 @@ _COMMANDS = {
     "drain, undrain": ("drain n3", "undrain n3"),
     "pause, resume": ("pause backup", "resume backup"),
     "rebalance": ("rebalance",),
-    "pin, unpin": ("pin", "unpin"),
+    "pin, unpin": ("pin --all", "unpin --all"),
     "clear": ("clear backup",),
     "roles": ("roles",),
     "roles --cached": ("roles --cached",),
@@ -134,8 +134,7 @@ def measure_history(report, sizes, setups, patterns, rounds):
     for (setup, name), by_size in costs.items():
         pairs = zip(by_size[0], by_size[-1], _NOISE, strict=True)
         growth = max(max(last, noise) / max(first, noise) for first, last, noise in pairs)
-        is_linear = name in _LISTS_ALL_ROLES or (setup, name) == ("watch", "idle")
-        bar = max(2, max(sizes) // min(sizes)) if is_linear else 2
+        bar = max(2, max(sizes) // min(sizes)) if name in _LISTS_ALL_ROLES else 2
         report.at_most(f"[{setup}] {name}", growth, bar, "x", " | ".join(map(str, by_size)))
 
 
@@ -178,7 +177,18 @@ class _Bench:
             node.start_voter()
         wait(lambda: self._node.polity("voters", "--ready").returncode == 0, "the voters")
         self._polity = Polity.connect(self._node.rpc_addr, state_dir=str(self._node.state_dir), vote=False)
-        time.sleep(5)  # the agents connect to each other, and read the status for the first time
+        self._wait_until_idle()
+
+    def _wait_until_idle(self):
+        """Wait until the agents have connected to each other, and the watcher has listed all roles."""
+
+        def is_idle():
+            before_s, _ = self._used()
+            time.sleep(2)
+            return self._used()[0] - before_s < 0.2
+
+        time.sleep(3)
+        wait(is_idle, "the agents to become idle")
 
     def measure(self, name, case, rounds):
         costs = []

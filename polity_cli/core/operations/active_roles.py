@@ -38,7 +38,7 @@ def _read_short_list(session: Session, deadline: Deadline, with_recent: bool) ->
     if listed is None:
         return None
     if should_list_in_full(sum(tenure is None for tenure in listed.values()), has_agent=session.has_agent):
-        return None
+        return {name: tenure for name, tenure in session.holders(deadline=deadline).items() if name in listed}
     return {name: listed[name] or session.tenure_of(name, deadline=deadline) for name in sorted(listed)}
 
 

@@ -14,6 +14,7 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_TERM, check_role
 from polity_cli.core.operations.library_errors import library_errors
 from polity_cli.errors import BadInput
+from polity_cli.roles.watch.all_roles import AllRoles
 from polity_cli.roles.watch.outbox import Outbox, RoleChange
 from polity_cli.roles.watch.poller import LastTerm, Poller, Reading, WakeUp, ask_quorum
 from polity_cli.system.forks import check_for_fork
@@ -46,6 +47,7 @@ class Feed:
     ) -> None:
         _check(roles, since, every_s)
         self._client = client
+        self._all_roles = AllRoles()
         self._outbox = Outbox(None, [_SINK], since)
         self._stop = Stop()
         self._failure: Exception | None = None
@@ -121,7 +123,7 @@ class Feed:
 
     def _ask(self, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
         with library_errors():
-            for reading in ask_quorum(self._client, self._stop, roles, last_term):
+            for reading in ask_quorum(self._client, self._stop, roles, last_term, self._all_roles):
                 if reading.role:
                     self._follower.add(reading.role)
                 yield reading

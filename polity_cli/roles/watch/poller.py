@@ -29,6 +29,7 @@ from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.transport.port import GOSSIP_TICK_S
 from polity_cli.core.wire import codec
 from polity_cli.errors import BadConfiguration, NoQuorum, NotFounded, PolityError
+from polity_cli.roles.watch.all_roles import AllRoles
 from polity_cli.roles.watch.outbox import Outbox
 from polity_cli.serf.types import Event, UserEvent
 from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
@@ -250,21 +251,35 @@ class Poller:
 
 
 def ask_quorum(
-    client: Client, stop: Stop, roles: frozenset[str] | None, last_term: LastTerm
+    client: Client,
+    stop: Stop,
+    roles: frozenset[str] | None,
+    last_term: LastTerm,
+    all_roles: AllRoles | None = None,
 ) -> Iterator[Reading]:
-    """Ask a quorum who holds these roles (None: all known roles); see `Poller`. Raises PolityError."""
+    """Ask a quorum who holds these roles (None: all known roles); see `Poller`. Raises PolityError.
+
+    A watcher passes the same `all_roles` each time, and may then not get the roles that have not changed.
+    """
+    all_roles = all_roles or AllRoles()
     with client.session(stop) as session:
         session.keep_to_own_polity()
-        yield from _read_roles(session, roles, last_term)
+        yield from _read_roles(session, all_roles, roles, last_term)
+    if roles is None:
+        all_roles.mark_saved()  # the caller has saved each reading before it asked for the next
 
 
-def _read_roles(session: Session, roles: frozenset[str] | None, last_term: LastTerm) -> Iterator[Reading]:
+def _read_roles(
+    session: Session, all_roles: AllRoles, roles: frozenset[str] | None, last_term: LastTerm
+) -> Iterator[Reading]:
     known_contacts = cache(session.contacts)  # most polls find no change, and do not need the contacts
     voter_list = session.voter_list(deadline=Deadline(DEFAULT_TIMEOUT_S))
     cluster_id = voter_list.polity.hex()
-    tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if roles is None:
-        tenures = {role: tenure for role, tenure in tenures.items() if not is_reserved(role)}
+        listed = all_roles.read(session, voter_list.polity)
+        tenures = {role: tenure for role, tenure in listed.items() if not is_reserved(role)}
+    else:
+        tenures = session.holders(roles, deadline=Deadline(DEFAULT_TIMEOUT_S))
     if not tenures:
         yield Reading(cluster_id, "", 0, None)
     for role, tenure in tenures.items():

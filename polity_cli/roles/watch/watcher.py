@@ -24,6 +24,7 @@ from polity_cli.core.transport.news import ANY_ROLE
 from polity_cli.core.transport.subscription import DISCONNECT_TIMEOUT_S, subscribe
 from polity_cli.core.wire import codec
 from polity_cli.errors import PolityError, SerfError
+from polity_cli.roles.watch.all_roles import AllRoles
 from polity_cli.roles.watch.delivery import FIRST_RETRY_S, LONGEST_RETRY_S, DeliveryWorker
 from polity_cli.roles.watch.outbox import Outbox
 from polity_cli.roles.watch.poller import Ask, Poller, WakeUp, ask_quorum
@@ -144,7 +145,7 @@ def run_watcher(
     events already passes them to `wake_up`.
     """
     client = Client(settings, is_service=True)
-    ask = partial(ask_quorum, client, stop)
+    ask = partial(ask_quorum, client, stop, all_roles=AllRoles())
     follower = client.follow(node, [ANY_ROLE], stop) if subscribes else None
     wake_up = wake_up or WakeUp(follower)
     watcher = Watcher(plan, node=node, ask=ask, state=state, since=since, lines=lines, wake_up=wake_up)

@@ -14,7 +14,6 @@ from polity_cli.core.client import local
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus import names
 from polity_cli.core.consensus.active_roles import RECENT_ROLES
-from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.tenure import PAUSED, VACANT
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
@@ -29,16 +28,7 @@ from polity_cli.monitoring.status.status import Status
 from polity_cli.system.clock import Deadline
 from tests.monitoring.http.readers import quorum_of
 from tests.proofs.simulator.voter_lists import MAJORITY, POLITY, voter_id
-from tests.support.history import old_name, repeat_role
-
-HELD = VACANT.filled_by("n1", b"claim--1")
-RECALLED = HELD.emptied(b"claim--2", released=True)
-LONG_AGO, LATER = 1, 10**9
-
-
-def decide(cluster, role, tenure, at=LONG_AGO, nodes=("n1", "n2", "n3")):
-    for node in nodes:
-        handler.handle(cluster.ledger(node), m.Announce(POLITY, 1, role, Ballot(at, b"attempt1"), tenure))
+from tests.support.history import HELD, LATER, RECALLED, decide, old_name, repeat_role
 
 
 def add_old_locks(cluster, numbers, nodes=("n1", "n2", "n3")):
