@@ -22,6 +22,7 @@ from polity_cli.core.membership.bootstrap import (
 from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.census import find_untagged_members, minority_error
+from polity_cli.core.membership.quorum_health import QuorumHealth, quorum_health
 from polity_cli.core.operations.existing_cluster import find_existing_cluster
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.starting_agents import MIN_VOTERS
@@ -77,14 +78,14 @@ def check_voter_list(
     answers = {name: page for name, page in all_answers.items() if name not in stale}
     rolled_back = session.rolled_back
     faults = _disk_faults(session, answers)
-    writers = {name: page for name, page in answers.items() if name not in faults}
+    health = quorum_health(voter_list, _voter_ids(answers), faults)
 
     yield from (Finding("polities", WARN, *describe_stale(name)) for name in stale)
     yield from _check_disks(node, faults)
-    yield _check_quorum(voter_list, writers, status | dict.fromkeys(faults, "cannot write"))
-    yield from check_zones(voter_list.goal, members, writers)
+    yield _check_quorum(health, status, faults)
+    yield from check_zones(health, members)
     yield from _check_serf_knows_voters(voter_list, node, answers, status)
-    if _quorum_margin(voter_list, answers) >= 0:
+    if _answers_as_quorum(voter_list, answers):
         yield from _check_changed_nodes(voter_list, node, answers, status)
     if rolled_back:
         yield rollback("set back", rolled_back)
@@ -210,8 +211,8 @@ def _check_own_vote(
     elif node in spares_in(members, voter_list):
         yield Finding("enrolment", OK, f"{node} is a spare, and gets a vote when one is needed")
     elif votes and node in answers and answers[node].polity in (NO_POLITY, voter_list.polity):
-        ids = {name: page.voter for name, page in answers.items()}
-        has_quorum = _quorum_margin(voter_list, answers) >= 0 or is_quorum_heard(session, voter_list, ids)
+        ids = _voter_ids(answers)
+        has_quorum = _answers_as_quorum(voter_list, answers) or is_quorum_heard(session, voter_list, ids)
         absent = [e.node for e in voter_list.voters if e.node in others and e.node not in answers]
         former = sorted(name for name in absent if status.get(name) != MemberStatus.ALIVE)
         yield from _check_is_listed(voter_list, node, ids[node], has_quorum, former)
@@ -242,38 +243,34 @@ def _check_voter_count(voter_list: VoterList, members: Sequence[Node], max_voter
     yield Finding("voter count", WARN, text, advice)
 
 
-def _count_answering(voter_list: VoterList, answers: Present) -> int:
-    """Return how many current voters answered. An answer counts only from the voter's listed node."""
-    voters = voter_list.current.voters
-    return sum(e.node in answers and answers[e.node].voter == e.voter for e in voters)
+def _voter_ids(answers: Present) -> dict[str, bytes]:
+    return {name: page.voter for name, page in answers.items()}
 
 
-def _quorum_margin(voter_list: VoterList, answers: Present) -> int:
-    return _count_answering(voter_list, answers) - voter_list.current.q
+def _answers_as_quorum(voter_list: VoterList, answers: Present) -> bool:
+    """Return whether this node reaches a quorum, even if that cannot write."""
+    return quorum_health(voter_list, _voter_ids(answers)).margin >= 0
 
 
-def _check_quorum(voter_list: VoterList, answers: Present, status: Mapping[str, str]) -> Finding:
-    voter_set, answering, quorum_margin = (
-        voter_list.current,
-        _count_answering(voter_list, answers),
-        _quorum_margin(voter_list, answers),
+def _check_quorum(health: QuorumHealth, status: Mapping[str, str], faults: Collection[str]) -> Finding:
+    """Report on the voter set that is closest to losing its quorum."""
+    voter_set, working = health.weakest
+    answering, quorum_margin = len(working), health.margin
+    voters = "voters"
+    if len(health.sets) > 1:
+        voters = "old voters" if health.weakest == health.sets[0] else "new voters"
+    absent = sorted(e.node for e in voter_set.voters if e.node not in working)
+    unwritable = [name for name in absent if name in faults]
+    causes = ", ".join(
+        f"{name} ({'cannot write' if name in faults else status.get(name, 'unknown to Serf')})"
+        for name in absent
     )
-    text = f"{answering} of {voter_set.n} voters answer, the quorum is {voter_set.q}"
-    silent = ", ".join(
-        f"{e.node} ({status.get(e.node, 'unknown to Serf')})"
-        for e in sorted(voter_set.voters, key=lambda e: e.node)
-        if e.node not in answers or answers[e.node].voter != e.voter
-    )
-    if "cannot write" in status.values():
-        text = (
-            f"{answering} of {voter_set.n} voters can vote, the quorum is {voter_set.q}, unable to vote: "
-            f"{silent or 'none'}"
-        )
-    elif silent:
-        text += f", no answer from {silent}"
+    verb = "can vote" if unwritable else "answer"
+    text = f"{answering} of {voter_set.n} {voters} {verb}, the quorum is {voter_set.q}"
+    if absent:
+        text += f", unable to vote: {causes}" if unwritable else f", no answer from {causes}"
     if quorum_margin > 0:
         return Finding("quorum", OK, f"{text}: {quorum_margin} may still fail")
-    unwritable = sorted(e.node for e in voter_set.voters if status.get(e.node) == "cannot write")
     steps = [f"free disk space or repair the disk on {', '.join(unwritable)}"] if unwritable else []
     has_silent = answering + len(unwritable) < voter_set.n
     if has_silent:

@@ -2,34 +2,28 @@
 
 from collections.abc import Collection, Iterator
 
-from polity_cli.core.consensus.voter_list import VoterSet
 from polity_cli.core.membership.placement import VoterPlacement, positions_of
-from polity_cli.core.membership.policy import nodes_of
+from polity_cli.core.membership.quorum_health import QuorumHealth, VoterSetHealth
 from polity_cli.core.transport.port import Node
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.manual import manual_page
 
 
-def check_zones(voters: VoterSet, members: Collection[Node], answering: Collection[str]) -> Iterator[Finding]:
-    """Check the zones of the voters that are `answering`, if the cluster uses zones."""
+def check_zones(health: QuorumHealth, members: Collection[Node]) -> Iterator[Finding]:
+    """Check the zones of the working voters, if the cluster uses zones."""
     misspelt = list(_check_spelling(members))
     yield from misspelt
-    working = nodes_of(voters).intersection(answering)
+    working = {node for each in health.sets for node in each.working}
     zoned = {node.name for node in members if node.zone and (node.name in working or node.may_be_spare)}
-    may_fail = len(working) - voters.q
-    if not zoned or may_fail <= 0:  # the check of the quorum warns if no voter may fail
+    if not zoned or health.margin <= 0:  # the check of the quorum warns if no voter may fail
         return
-    placement = VoterPlacement(positions_of(members), may_fail)
-    critical = placement.critical_zones(working)
-    for zone, nodes in critical.items():
-        text = (
-            f"losing zone {zone} would end the quorum: it has {len(nodes)} voters ({', '.join(nodes)}), and "
-            f"only {may_fail} may fail"
-        )
-        is_healthy = len(working) == voters.n
-        advice = _advice(placement, working, members) if is_healthy else "bring the unreachable voters back"
-        yield Finding("zones", WARN, text, advice)
+    # A zone is reported once. If it is critical for both the old and the new voters, the latter matter more.
+    critical = {zone: finding for each in health.sets for zone, finding in _critical_zones(each, members)}
+    if len(health.sets) > 1:
+        advice = "complete the change of the voters with `polity voters sync`, and then check again"
+        critical = {zone: finding._replace(advice=advice) for zone, finding in critical.items()}
+    yield from critical.values()
     if unknown := sorted(working - zoned):
         yield Finding(
             "zones",
@@ -39,6 +33,20 @@ def check_zones(voters: VoterSet, members: Collection[Node], answering: Collecti
         )
     elif not critical and not misspelt:
         yield Finding("zones", OK, "the quorum survives the loss of any one zone")
+
+
+def _critical_zones(health: VoterSetHealth, members: Collection[Node]) -> Iterator[tuple[str, Finding]]:
+    """Yield each zone without which this voter set has no quorum, with a warning."""
+    placement = VoterPlacement(positions_of(members), health.margin)
+    working = set(health.working)
+    for zone, nodes in placement.critical_zones(working).items():
+        text = (
+            f"losing zone {zone} would end the quorum: it has {len(nodes)} voters ({', '.join(nodes)}), and "
+            f"only {health.margin} may fail"
+        )
+        is_healthy = len(working) == health.voter_set.n
+        advice = _advice(placement, working, members) if is_healthy else "bring the unreachable voters back"
+        yield zone, Finding("zones", WARN, text, advice)
 
 
 def _check_spelling(members: Collection[Node]) -> Iterator[Finding]:

@@ -24,6 +24,7 @@ from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.core.membership.change import blocked, change_in_doubt, error_of_change
 from polity_cli.core.membership.placement import VoterPlacement, positions_of
 from polity_cli.core.membership.policy import nodes_of, size_with_spares
+from polity_cli.core.membership.quorum_health import quorum_health
 from polity_cli.core.operations.reconfigure import reconfigure
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.voter_list import identify, newest_voter_list, rolled_back_voters
@@ -85,8 +86,8 @@ class VoterListStatus(NamedTuple):
     @property
     def quorum_margin(self) -> int:
         """How many more voters answer and can write than a quorum needs; negative if too few do."""
-        present = {bytes.fromhex(row.voter) for row in self.voters if row.counts}
-        return min(voter_set.count(present) - voter_set.q for voter_set in self.voter_list.voter_sets)
+        answers = {row.node: bytes.fromhex(row.voter) for row in self.voters if row.enrolled and row.answers}
+        return quorum_health(self.voter_list, answers, self.disk_faults).margin
 
     @property
     def disk_faults(self) -> dict[str, str]:

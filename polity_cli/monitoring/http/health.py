@@ -1,10 +1,11 @@
-"""Serves `GET /health` (200 if this node can vote) and `GET /ready` (200 if it can reach a quorum)."""
+"""Serves `GET /health` (200 if this node can vote) and `GET /ready` (200 if a quorum can decide)."""
 
 import asyncio
 import json
 
 from polity_cli.monitoring.http.holding import VALID_S
 from polity_cli.monitoring.http.quorum import TIMEOUT_S
+from polity_cli.monitoring.http.quorum_disks import QuorumDisks
 from polity_cli.monitoring.http.role_reader import ReadPriority, RoleReader
 from polity_cli.monitoring.http.roles import NOT_STARTED
 from polity_cli.monitoring.http.server import HttpResponse
@@ -40,21 +41,29 @@ class Health:
 
 
 class ReadyRoute:
-    """Serves `/ready`. It queries the voters only if no role has been read recently."""
+    """Serves `/ready`, which requires a quorum that responds and can write.
 
-    def __init__(self, reader: RoleReader, started: asyncio.Event) -> None:
+    A recent read of any role proves that a quorum responds.
+    """
+
+    def __init__(self, reader: RoleReader, disks: QuorumDisks, started: asyncio.Event) -> None:
         self._started = started
         self._reader = reader
+        self._disks = disks
 
     async def answer(self, _: str) -> HttpResponse:
         if not await wait_for_event(self._started, TIMEOUT_S):
             return _response(NOT_STARTED)
+        read_problem, disk_problem = await asyncio.gather(self._read_problem(), self._disks.problem())
+        return _response(read_problem or disk_problem)
+
+    async def _read_problem(self) -> str:
         if boottime_s() < self._reader.read_s + VALID_S:
-            return _response("")
+            return ""
         read = self._reader.request(_PROBE_ROLE, ReadPriority.OWN)
         if not self._reader.voters.has_just_failed:
             await read.wait()
-        return _response(self._reader.voters.quorum.problem)
+        return self._reader.voters.quorum.problem
 
 
 def _response(error: str) -> HttpResponse:

@@ -120,7 +120,7 @@ def _cluster_metrics(status: dict[str, Any]) -> Iterator[Metric]:
     has_quorum = has_roles or bool(voter_list and voter_list["has_quorum"])  # listing many roles may time out
     if has_roles and any(row["kind"] == "no_writes" for row in status["work"]["problems"]):
         has_quorum = False
-    yield _gauge("has_quorum", "Whether this node can reach a quorum of the voters.", has_quorum)
+    yield _gauge("has_quorum", "Whether a quorum of the voters responds and can write.", has_quorum)
     if voter_list is not None:
         yield from _voter_metrics(voter_list)
     if has_roles:

@@ -19,6 +19,7 @@ from polity_cli.monitoring.http.held_roles import HeldRolesFile
 from polity_cli.monitoring.http.hosts import Hosts
 from polity_cli.monitoring.http.ledger_view import LedgerView
 from polity_cli.monitoring.http.quorum import Quorum
+from polity_cli.monitoring.http.quorum_disks import QuorumDisks
 from polity_cli.monitoring.http.role_reader import ReadPriority, RoleReader
 from polity_cli.monitoring.http.roles import RoleRoute
 from polity_cli.monitoring.http.server import Server
@@ -53,10 +54,11 @@ class HttpService:
         self._unknown = UnknownNames(Quorum(self._client, self._view, self._stopping))
         self._roles = RoleRoute(self._reader, self._unknown, self._view)
         self._health = Health(report_store)
+        disks = QuorumDisks(self._client, self._stopping)
         routes = web.routes(settings, self._durations) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
-            "/ready": ReadyRoute(self._reader, self._roles.started).answer,
+            "/ready": ReadyRoute(self._reader, disks, self._roles.started).answer,
         }
         self._hosts = Hosts(settings.http)
         self._server = Server(settings.http.host, settings.http.port, routes, self._hosts.check)

@@ -20,6 +20,7 @@ _ACCEPT_RETRY_S = 0.1
 """Prevents a busy loop when file descriptors run out, without delaying clients much."""
 _DISK_RETRY_S = 1.0
 """An attempt costs only a few system calls."""
+_DISK_FAULTS = errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO
 
 
 def listen(host: str, port: int, address: str, bound: str = "") -> socket.socket:
@@ -74,23 +75,23 @@ def listen_locally(path: str, kind: int = socket.SOCK_STREAM) -> socket.socket:
     return listener
 
 
-def listen_unless_disk_is_full(path: str) -> socket.socket | None:
-    """Like `listen_locally`, but return None if the disk has no room for the socket's file."""
+def listen_if_disk_is_writable(path: str) -> socket.socket | None:
+    """Like `listen_locally`, but return None if the disk is full, read-only or failing."""
     try:
         return listen_locally(path)
     except OSError as error:
-        if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+        if error.errno not in _DISK_FAULTS:
             raise
         return None
 
 
-async def listen_when_disk_has_room(path: str) -> socket.socket:
-    """Like `listen_locally`, but wait while the disk is full."""
+async def listen_when_disk_is_writable(path: str) -> socket.socket:
+    """Like `listen_locally`, but wait until the disk accepts the socket's file."""
     failures = 0
-    while (listener := listen_unless_disk_is_full(path)) is None:
+    while (listener := listen_if_disk_is_writable(path)) is None:
         failures += 1
         logger.warning(
-            "cannot create %s, because the disk is full; local commands may use Serf until there is room",
+            "cannot create %s, because the disk is full, read-only or failing; retrying until it is repaired",
             path,
             extra=occurrence(failures),
         )

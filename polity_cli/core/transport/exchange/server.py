@@ -47,8 +47,8 @@ from polity_cli.core.transport.exchange.host import ExchangeHost, RunFileProvide
 from polity_cli.core.transport.exchange.link import Link
 from polity_cli.core.transport.exchange.listener import (
     listen_shared,
-    listen_unless_disk_is_full,
-    listen_when_disk_has_room,
+    listen_if_disk_is_writable,
+    listen_when_disk_is_writable,
 )
 from polity_cli.core.transport.exchange.local_port import LocalPort
 from polity_cli.core.transport.exchange.peer_port import PeerPort
@@ -231,8 +231,8 @@ class Exchange:
         port = PeerPort(self._listen_on, self.answer, self._tasks, token)
         while is_served(self._path):  # by another agent of this node; take over when that agent stops
             await asyncio.sleep(_POLL_EVERY_S)
-        # The port opens even on a full disk, because the other voters learn of that fault through it.
-        listener = listen_unless_disk_is_full(self._path)
+        # The port opens even if the disk has a fault, because the other voters learn of that through it.
+        listener = listen_if_disk_is_writable(self._path)
         with listener or nullcontext(), listen_shared(token) as shared:
             local = LocalPort(self._serve_process, self._answer_call, self._tasks)
             async with self._tasks:
@@ -240,7 +240,7 @@ class Exchange:
                 self._tasks.create_task(self._follow_cluster(port))
                 self._tasks.create_task(self._router.run())
                 await wait_for_event(self._polled, _POLL_TIMEOUT_S)  # or the first messages would use Serf
-                with listener or await listen_when_disk_has_room(self._path) as private:
+                with listener or await listen_when_disk_is_writable(self._path) as private:
                     await local.accept(private)
 
     async def _replace_tokens(

@@ -9,7 +9,7 @@ import pytest
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.transport.agent_link import AgentLink, is_served
 from polity_cli.core.transport.endpoint import Endpoint
-from polity_cli.core.transport.exchange.listener import listen, listen_locally, listen_when_disk_has_room
+from polity_cli.core.transport.exchange.listener import listen, listen_locally, listen_when_disk_is_writable
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import Unfit
 from tests.core.transport.agents import TAG, FakeSerf, agents, answers
@@ -95,5 +95,5 @@ def test_the_local_socket_is_created_once_the_disk_has_a_free_inode(tmp_path, mo
     with mounted(tmp_path, "-t", "tmpfs", "-o", "nr_inodes=2", "tmpfs"):
         filler.touch()
         monkeypatch.setattr("polity_cli.system.log.logger.warning", lambda *_, **__: filler.unlink())
-        with asyncio.run(listen_when_disk_has_room(str(path))):
+        with asyncio.run(listen_when_disk_is_writable(str(path))):
             assert (path.is_socket(), filler.exists()) == (True, False)
