@@ -69,12 +69,12 @@ def test_status_starts_with_the_elections_if_there_is_nothing_else():
     vacant = service(held("db1"), ended(0, 5), role="hello", use=None)
     view = view_of([elected, vacant])
     lines = screen(view, shows_all=False)
-    assert lines[0] == "1 role is held: primary (db1)"
+    assert lines[0] == "No problems found: 1 role is held"
     assert lines[2].startswith("ROLE ")
     assert "Vacant roles: hello" in lines
     assert view.data["work"]["headline"] == "No service or job is known", "its opening words are stable"
     assert view.data["work"]["summary"] == lines[0], "the status page shows this"
-    assert screen(view_of([vacant], spare=0), shows_all=False)[0] == "No role has a holder; 1 warning"
+    assert screen(view_of([vacant], spare=0), shows_all=False)[0].startswith("One more failure would lose")
     assert "OTHER ROLE" in "".join(screen(view_of([*WELL, elected]), shows_all=False))
 
 
@@ -144,6 +144,13 @@ def test_a_role_with_a_problem_is_always_shown_and_all_lists_the_rest(status, sa
     assert "\nlast  " in short
     assert "and 43 more; --all lists them" in short
     assert (short.count("job-"), said.pop().count("job-")) == (7, 50)
+
+
+def test_the_roles_of_a_dead_node_share_an_entry_and_all_shows_each_command():
+    roles = [service(held("db1"), role=f"a  {n}", use=None, gone=", and is failed") for n in range(20)]
+    short, full = ("\n".join(screen(view_of(roles, spare=0), shows_all=flag)) for flag in (False, True))
+    assert (short.count("\nwarn  "), full.count("\nwarn  ")) == (2, 21)
+    assert "`polity recall --holder db1 --term 1 'a  19'`" in full
 
 
 def test_json_output_lists_the_problems(status, said):

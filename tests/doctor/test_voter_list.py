@@ -6,8 +6,11 @@ import pytest
 
 from polity_cli.core.consensus.quorum import QuorumPercentage
 from polity_cli.core.consensus.voter_list import Enrolled, first_record
-from polity_cli.doctor.finding import FAIL, WARN
+from polity_cli.core.membership.voters import read_voter_status
+from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.doctor.voter_list import check_voter_list
+from polity_cli.system.clock import Deadline
+from tests.proofs.simulator.cluster import voter_set
 from tests.proofs.simulator.memory_ledger import MemoryLedger
 from tests.proofs.simulator.voter_lists import voter_id
 
@@ -90,3 +93,23 @@ def test_live_but_unresponsive_voters_are_not_reported_as_missing(simulated):
     found = findings(cluster, "n1")["electorate"]
     assert found.level == FAIL
     assert found.advice.startswith("Serf shows these voters alive: n1, n2. They may be overloaded")
+
+
+@pytest.mark.parametrize(
+    ("dead", "level", "margin", "text"),
+    [
+        ((), OK, 1, "3 of 3 old voters answer"),
+        (("n5",), WARN, 0, "2 of 3 new voters answer"),
+        (("n4", "n5"), FAIL, -1, "1 of 3 new voters answer, the quorum is 2, no answer from n4 (failed), n5"),
+        (("n1", "n2"), FAIL, -1, "1 of 3 old voters answer"),
+    ],
+)
+def test_during_a_change_doctor_and_voters_report_the_weaker_voter_set(simulated, dead, level, margin, text):
+    cluster = simulated(0, 5)
+    stable = first_record(b"polity-1", voter_set(1, 2, 3).voters, QuorumPercentage(0.5, 1))
+    joint = stable.joint_with(voter_set(3, 4, 5, rule=stable.current.rule))
+    cluster.enter(joint, "n1", "n2", "n3", "n4", "n5")
+    cluster.kill(*dead)
+    found = findings(cluster, "n3")["quorum"]
+    assert (found.level, found.text[: len(text)]) == (level, text)
+    assert read_voter_status(cluster.session("n3"), deadline=Deadline(5)).quorum_margin == margin

@@ -87,7 +87,7 @@ def _work_not_done(work: Work | None, *, strict: bool) -> WorkNotDone | None:
         return None
     if work.level is Level.WARNING and not strict:
         return None
-    return WorkNotDone(work.headline[0].lower() + work.headline[1:])
+    return WorkNotDone(work.summary[0].lower() + work.summary[1:])
 
 
 def _data(view: StatusView) -> dict[str, Any]:

@@ -11,13 +11,13 @@ from polity_cli.cli.common.voter_list_text import counted
 from polity_cli.core.wire.report import Phase
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.node_problems import grouped
+from polity_cli.monitoring.status.overview import MAX_ENTRIES, overview
 from polity_cli.monitoring.status.status import StatusView
 from polity_cli.monitoring.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.manual import manual_page
 
-_MAX_ROWS = 8
 _MAX_NAMES = 5
 _HEALTHY_STATES = (
     ServiceState.RUNNING,
@@ -31,7 +31,7 @@ _Row = Sequence[str]
 
 def screen(view: StatusView, *, shows_all: bool) -> list[str]:
     """Return the lines of the status. Without a quorum, only the nodes and their pins are known."""
-    limit = None if shows_all else _MAX_ROWS
+    limit = None if shows_all else MAX_ENTRIES
     parts = [_reported_pins(view)] if view.work is None else _work_sections(view.work, limit)
     parts.append(_nodes(view.data, limit))
     lines: list[str] = []
@@ -83,14 +83,15 @@ def _reported_pins(view: StatusView) -> list[str]:
 
 def _problems(work: Work, limit: int | None) -> list[str]:
     lines = [printable(work.summary)]
-    for problem in work.problems[:limit]:
+    entries = work.problems if limit is None else overview(work)
+    for problem in entries[:limit]:
         label = "FAIL" if problem.level is Level.ERROR else "warn"
         lines += [
             f"{label}  {printable(problem.text)}",
             f"      {printable(with_same_location(problem.hint))}",
         ]
-    kinds = ", ".join(dict.fromkeys(problem.kind for problem in work.problems[:limit]))
-    lines += _truncation_note(len(work.problems), limit)
+    kinds = ", ".join(dict.fromkeys(problem.kind for problem in entries[:limit]))
+    lines += _truncation_note(len(entries), limit)
     if kinds:
         lines.append(f"{manual_page('operations/troubleshooting.md')}: {kinds}")
     return lines

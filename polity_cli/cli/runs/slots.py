@@ -58,8 +58,9 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
     """List the latest scheduled runs (slots) of ROLE, newest last, with their start time, node and result.
 
     The list is read from a quorum of the voters, so you can run this on any node. With --slot, it also shows
-    missed runs; a run counts as missed five minutes after its scheduled time. Each attempt made by --retries
-    or --rerun has its own line, and the last attempt determines the result.
+    missed runs; a run counts as missed five minutes after its scheduled time, or after the job's
+    --start-within if that is longer. Each attempt made by --retries or --rerun has its own line, and the last
+    attempt determines the result.
 
     The exit status is 0 if the latest run succeeded, is still running, was skipped during a pause, or has no
     recorded result.
@@ -76,8 +77,11 @@ def slots(role: str, count: int, line: str | None, options: Options) -> int:
         session = invocation.connect()
         if line is not None:
             voters = [node.name for node in session.members() if node.is_live_voter]
-            reports = read_reports(session, voters, roles=(), fresh_s=None, deadline=invocation.deadline)
-            due = due_slots(line, count, cluster_time(reports, voters)) if reports else due
+            reports = read_reports(
+                session, {*voters, session.node}, roles=[role], fresh_s=None, deadline=invocation.deadline
+            )
+            limits = [work.start_within_s for report in reports.values() for work in report.work]
+            due = due_slots(line, count, cluster_time(reports, voters), max(limits, default=0))
         runs = invocation.with_retries(
             lambda: read_runs(session, role, count, deadline=invocation.deadline, counts=counts)
         )

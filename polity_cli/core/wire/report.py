@@ -166,6 +166,8 @@ class WorkReport(NamedTuple):
     """The latest slot, with its attempt, in which polity had to stop processes that the job left behind."""
     retries: int = 0
     retry_delay_s: float = 0.0
+    start_within_s: float = 0.0
+    """The job's --start-within, or 0 if it has none."""
     phase: str = ""
     """Empty for a job, and while the agent cannot know."""
     phase_s: float = 0.0

@@ -99,7 +99,7 @@ def compose(
         subject += f" (and {len(entries) - 1} more)"
     if down_nodes:
         clause = _single_line(describe_down_nodes(down_nodes), _DOWN_NODES_BYTES)
-        if clause not in subject:  # the all-clear after a lost quorum quotes the headline
+        if clause.lower() not in subject.lower():  # the all-clear after a lost quorum quotes the headline
             subject += f"; {clause}"
         footer += f" {clause[0].upper()}{clause[1:]}."
     return Message(subject, "\n".join([*texts, footer]), _LEVELS[entries[0].label])

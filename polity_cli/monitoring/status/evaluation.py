@@ -17,6 +17,7 @@ from polity_cli.monitoring.status.definition_problems import with_differences
 from polity_cli.monitoring.status.evidence import with_view
 from polity_cli.monitoring.status.holder_problems import row_of, stuck_holders
 from polity_cli.monitoring.status.job_problems import evaluate_job
+from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.lease_problems import evaluate_leases
 from polity_cli.monitoring.status.maintenance_problems import (
     leaving_rows,
@@ -79,7 +80,7 @@ def evaluate(
     problems += long_leaves(view, now_s)
     problems += long_pauses(pauses, now_s)
     return Work(
-        problems=sorted(problems, key=lambda problem: problem.level is not Level.ERROR),
+        problems=sorted(problems, key=_urgency),
         services=table.services,
         jobs=table.jobs,
         held=table.held,
@@ -89,6 +90,12 @@ def evaluate(
         down_nodes=down_nodes(view, voters),
         leaving=leaving_rows(view),
     )
+
+
+def _urgency(problem: Problem) -> tuple[bool, bool]:
+    """Sort errors before warnings. Within each, the quorum comes first, because every role depends on it."""
+    is_about_quorum = problem.kind in (ProblemKind.NO_WRITES, ProblemKind.NO_SPARE)
+    return problem.level is not Level.ERROR, not is_about_quorum
 
 
 class _RoleTable:

@@ -63,6 +63,7 @@ def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
         facts.role,
         f"{_describe_holder(seat)}; nothing is running, because {why}",
         hint,
+        down_holder=seat.tenure.holder if seat.gone else None,
     )
 
 
@@ -70,7 +71,8 @@ def _holder_gone_problem(role: str, seat: SeatFacts) -> Problem:
     hint = (
         f"if that node will not come back, release the role with `{recall_command(seat.name, seat.tenure)}`"
     )
-    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, _describe_holder(seat), hint)
+    text = _describe_holder(seat)
+    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, text, hint, down_holder=seat.tenure.holder)
 
 
 def _describe_holder(seat: SeatFacts) -> str:

@@ -78,8 +78,8 @@ def _cannot_write(node: str, report: NodeReport, has_work: bool) -> Iterator[Pro
     text = f"{node} cannot write: {report.disk_fault}"
     hint = (
         f"free up space on the disk with polity's state directory (`polity doctor` on {node} shows the "
-        f"path) or repair it, but do not delete the ledger (polity's database). Until then, {node} cannot "
-        f"vote{' or start services and jobs' if has_work else ''}"
+        "path), or repair the disk and restart `polity agent`. Do not delete the ledger (polity's database). "
+        f"Until then, {node} cannot vote{' or start services and jobs' if has_work else ''}"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_WRITE, None, text, hint, node)
 

@@ -13,7 +13,7 @@ from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.node_problems import grouped
 from polity_cli.monitoring.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.roles.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
-from polity_cli.roles.run.slots.runs import MAY_TAKE_S, slot_time
+from polity_cli.roles.run.slots.runs import MAY_TAKE_S, missed_after_s, slot_time
 from polity_cli.system.clock import DAY_S
 
 _ROLLOUT_S = 900
@@ -25,8 +25,8 @@ _SKEW_S = 10
 class Times(NamedTuple):
     """Three slots of a cron line.
 
-    `due` is the latest slot whose command must have started by now. `latest` and `next` are the slots on
-    either side of the current time.
+    `due` is the latest slot whose command must have started by now. With a long --start-within, it may be
+    several slots old. `latest` and `next` are the slots on either side of the current time.
     """
 
     due: str
@@ -65,7 +65,8 @@ def _shared_schedule(facts: RoleFacts, nodes: Sequence[Reported], now_s: float) 
     """Return the schedule of nodes whose lines have the same times."""
     line = nodes[0].work.line
     zone = nodes[0].work.zone
-    times = times_at(line, zone, now_s) or _reported_times(nodes, now_s)
+    start_within_s = max(report.work.start_within_s for report in nodes)  # any of them may start the run
+    times = times_at(line, zone, now_s, start_within_s) or _reported_times(nodes, now_s)
     since_at = min(report.work.scheduled_at for report in nodes)
     is_recorded = facts.use is not None and facts.use.line == line and facts.use.zone == zone
     # The agent learns about a crontab entry only when it runs, perhaps years after it was written.
@@ -83,9 +84,9 @@ def _has_timer(report: Reported) -> bool:
     return report.work.origin == Origin.TIMER
 
 
-def times_at(line: str, zone: str, now_s: float) -> Times | None:
+def times_at(line: str, zone: str, now_s: float, start_within_s: float = 0) -> Times | None:
     """Return the slots of a cron line at a Unix time, or None if this node cannot read line or zone."""
-    return _times_of(line, zone, int(now_s // 60))
+    return _times_of(line, zone, int(now_s // 60), missed_after_s(start_within_s))
 
 
 def _reported_times(nodes: Sequence[Reported], now_s: float) -> Times | None:
@@ -184,13 +185,13 @@ def _normalized_line(line: str) -> str:
 
 
 @lru_cache(maxsize=1024)
-def _times_of(line: str, zone_name: str, minute: int) -> Times | None:
+def _times_of(line: str, zone_name: str, minute: int, may_take_s: float) -> Times | None:
     """Compute the slots as of a minute since 1970. The cache helps because many jobs share a line."""
     zone = zone_named(zone_name)
     if zone is None:
         return None
     now = datetime.fromtimestamp(60 * minute, zone)
-    earlier = datetime.fromtimestamp(60 * minute - MAY_TAKE_S, zone)
+    earlier = datetime.fromtimestamp(60 * minute - may_take_s, zone)
     try:
         return Times(slot_of(line, earlier), slot_of(line, now), next_slot(line, now))
     except BadInput:

@@ -22,6 +22,7 @@ from polity_cli.core.wire.report import NodeReport
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, TwoPolities
 from polity_cli.monitoring.status.changes import HolderChange
 from polity_cli.monitoring.status.node_problems import VoterHealth
+from polity_cli.monitoring.status.overview import overview
 from polity_cli.monitoring.status.survey import StatusSurvey
 from polity_cli.monitoring.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.serf.member_status import MemberStatus
@@ -165,6 +166,7 @@ class Status:
             "confirmed": None if self._confirmed_at is None else utc(self._confirmed_at),
             "electorate": None if voters is None else summary(voters),
             "work": None if work is None else work.data(),
+            "overview": [] if work is None else [entry.data() for entry in overview(work)],
             "nodes": self._nodes,
             "addresses": self._addresses,
             "roles": self._roles,

@@ -13,6 +13,7 @@ from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import RoleUse
 from polity_cli.core.wire.report import Origin, WorkReport
+from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run.pins import Pin
 from polity_cli.roles.run.reasons import ended_with
@@ -191,6 +192,8 @@ class Problem(NamedTuple):
     hint: str
     node: str | None = None
     """The affected node, if the problem is specific to one."""
+    down_holder: str | None = None
+    """The node that is down and still holds the role, if that is the problem."""
 
     def data(self) -> dict[str, object]:
         """Return a dictionary in the format of `polity status --json`."""
@@ -300,7 +303,8 @@ class Work(NamedTuple):
     """The state of all services, jobs and other roles, as returned by `Polity.status`.
 
     Attributes:
-        problems (Sequence[Problem]): All errors, followed by all warnings.
+        problems (Sequence[Problem]): All errors, followed by all warnings. In each group, a problem with
+            the quorum comes first.
         services (Sequence[Service]): The services.
         jobs (Sequence[ScheduledJob]): The scheduled jobs.
         held (Sequence[Service]): The locks and elected roles that have a holder.
@@ -313,7 +317,7 @@ class Work(NamedTuple):
     Example:
         ```python
         work = polity.status()
-        print(work.headline)
+        print(work.summary)
         for problem in work.problems:
             print(problem.level, problem.text)
         ```
@@ -341,33 +345,51 @@ class Work(NamedTuple):
 
     @property
     def headline(self) -> str:
-        """A one-line summary that also names the nodes that are down. Its opening words are stable."""
-        return self._summarize(self._describe_active_work())
-
-    @property
-    def summary(self) -> str:
-        """The first line of `polity status`: the `headline`, or the holders if there is no service or job."""
-        if self.services or self.jobs:
-            return self.headline
-        return self._summarize([self._describe_roles()])
-
-    def _describe_roles(self) -> str:
-        if not self.held:
-            return "No role has a holder"
-        holders = [f"{role.role} ({few(role.holders)})" for role in self.held]
-        verb = "is" if len(holders) == 1 else "are"
-        return f"{_counted(len(holders), 'role')} {verb} held: {few(holders)}"
-
-    def _summarize(self, opening: Iterable[str]) -> str:
-        errors = [problem for problem in self.problems if problem.level is Level.ERROR]
-        if errors:
+        """A one-line summary of the services and jobs. Its opening words are stable."""
+        if self.level is Level.ERROR:
+            errors = [problem for problem in self.problems if problem.level is Level.ERROR]
             roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
             clauses = [f"Work is not being done: {few(list(roles))}"]
         else:
-            clauses = [*opening, *self._special_states(), *self._warnings()]
+            clauses = [*self._describe_active_work(), *self._special_states(), *_warnings(self.problems)]
         if self.down_nodes:
             clauses.append(describe_down_nodes(self.down_nodes))
         return "; ".join(clauses)
+
+    @property
+    def summary(self) -> str:
+        """The first line of `polity status`: a verdict on the whole cluster, with any bad news first."""
+        if any(problem.kind == ProblemKind.NO_WRITES for problem in self.problems):
+            return "There is no quorum, because too few voters can write to disk"
+        if self.level is Level.ERROR:
+            return self.headline
+        clauses = list(self._bad_news())
+        if not any(problem.down_holder for problem in self.problems):
+            clauses += self._good_news(is_only_news=not clauses)
+        # A special state starts with a name, which must keep its case.
+        clauses[:1] = [first[0].upper() + first[1:] for first in clauses[:1]]
+        return "; ".join([*clauses, *self._special_states()])
+
+    def _bad_news(self) -> Iterator[str]:
+        """Describe the risk to the quorum and the nodes that are down, and count the other warnings."""
+        others = [problem for problem in self.problems if problem.kind != ProblemKind.NO_SPARE]
+        if len(others) < len(self.problems):
+            yield "one more failure would lose the quorum"
+        holders = sorted({problem.down_holder for problem in others if problem.down_holder})
+        if holders:
+            roles = {problem.role for problem in others if problem.down_holder}
+            verb = "holds" if len(holders) == 1 else "hold"
+            yield f"{describe_down_nodes(holders)}, but still {verb} {_counted(len(roles), 'role')}"
+        if other_nodes := [node for node in self.down_nodes if node not in holders]:
+            yield describe_down_nodes(other_nodes)
+        yield from _warnings([problem for problem in others if not problem.down_holder])
+
+    def _good_news(self, *, is_only_news: bool) -> list[str]:
+        if self.services or self.jobs:
+            return [text[0].lower() + text[1:] for text in self._describe_active_work()]
+        count = len(self.held)
+        held = f"{count} roles are held" if count > 1 else f"{count or 'no'} role is held"
+        return [f"no problems found: {held}" if is_only_news else held]
 
     def _describe_active_work(self) -> Iterator[str]:
         inactive_states = (
@@ -406,10 +428,6 @@ class Work(NamedTuple):
                 verb = "is" if len(names) == 1 else "are"
                 yield f"{few(names)} {verb} {state}"
 
-    def _warnings(self) -> Iterator[str]:
-        if self.problems:
-            yield _counted(len(self.problems), "warning")
-
     def data(self) -> dict[str, object]:
         """Return a dictionary in the format of `polity status --json`."""
         return {
@@ -440,6 +458,10 @@ def few(names: Sequence[str]) -> str:
 def describe_down_nodes(nodes: Sequence[str]) -> str:
     """Return a clause such as "node db1 is down", for one node or more."""
     return f"node {nodes[0]} is down" if len(nodes) == 1 else f"nodes {few(nodes)} are down"
+
+
+def _warnings(problems: Sequence[Problem]) -> list[str]:
+    return [_counted(len(problems), "warning")] if problems else []
 
 
 def _counted(count: int, noun: str) -> str:

@@ -295,5 +295,6 @@ def _initial_report(spec: RunSpec) -> WorkReport:
         zone=use.zone,
         retries=spec.slot.retries if spec.slot else 0,
         retry_delay_s=spec.slot.retry_delay_s if spec.slot and spec.slot.retries else 0.0,
+        start_within_s=spec.slot.start_within_s if spec.slot and spec.slot.start_within_s < inf else 0.0,
         phase=Phase.STANDBY if use.kind is Kind.SERVICE else "",
     )

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from polity_cli.core.config.duration import seconds
 from polity_cli.core.config.installed import is_for_cluster
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.names import composed
@@ -28,6 +29,7 @@ def added_jobs(settings: Settings) -> list[WorkReport]:
 
 def report_of(job: JobDefinition) -> WorkReport:
     problems = [problem for problem, _ in problems_of(job)]
+    start_within_s = _start_within_s(job)
     return WorkReport(
         job.role,
         Kind.JOB,
@@ -37,10 +39,18 @@ def report_of(job: JobDefinition) -> WorkReport:
         line=job.schedule.line,
         zone=job.schedule.zone,
         scheduled_at=job.since,
-        slots=tuple(times_at(job.schedule.line, job.schedule.zone, time()) or ()),
+        slots=tuple(times_at(job.schedule.line, job.schedule.zone, time(), start_within_s) or ()),
+        start_within_s=start_within_s,
         with_service=job.with_service,
         failure=problems[0] if problems else "",
     )
+
+
+def _start_within_s(job: JobDefinition) -> float:
+    try:
+        return seconds(job.options.get("start_within", 0.0))
+    except ValueError:  # the unit file was edited
+        return 0.0
 
 
 def catches_up(work: WorkReport) -> bool:

@@ -11,6 +11,7 @@ import pytest
 from polity_cli.monitoring.http.server import HttpResponse
 from polity_cli.monitoring.http.web import file_routes
 from polity_cli.monitoring.status.node_problems import VoterHealth, evaluate_voters
+from polity_cli.monitoring.status.overview import overview
 from polity_cli.monitoring.status.work import Level, Problem, ScheduledJob, Service, Work
 from tests.monitoring.http.servers import blocking_route, serving
 from tests.monitoring.status.statuses import AT, STATUS
@@ -38,7 +39,7 @@ def test_with_many_roles_the_page_shows_some_and_can_search_the_rest(url, tmp_pa
     assert differences(STATUS, HTTP["GET /status"]) == []
     with Browser(tmp_path / "profile") as browser:
         browser.open(url, width=390, height=844)
-        browser.wait_for("document.querySelector('#headline').innerText.startsWith('No role has')")
+        browser.wait_for("document.querySelector('#headline').innerText.startsWith('One more failure')")
         rows = "document.querySelectorAll('#roles tr').length"
         first = browser.run(
             "[...document.querySelectorAll('#roles tr')].slice(0, 3).map((row) => row.innerText)"
@@ -66,6 +67,7 @@ def show(tmp_path_factory):
 
         def show(**changes):
             shown.update(STATUS | changes)
+            shown["overview"] = changes.get("overview", (shown["work"] or {}).get("problems", []))
             assert differences(shown, HTTP["GET /status"]) == []
             browser.open("about:blank")
             browser.open("http://{}:{}/".format(*address))
@@ -249,3 +251,66 @@ def test_empty_columns_are_omitted_and_leave_no_gap(show):
     assert len({round(edge) for edge in browser.run(edges)}) == 1
     browser.run("state.roles[0].reason = 'a new reason'; render()")
     assert texts(browser, ".roles thead th:not([hidden])")[-1] == "Reason"
+
+
+HEALTHY = {"work": Work().data(), "electorate": STATUS["electorate"] | {"voters": VOTERS[:2], "may_fail": 1}}
+HEADLINE = "document.querySelector('#headline').innerText"
+COLOUR = "getComputedStyle(document.querySelector('#headline')).color"
+
+
+@pytest.mark.slow
+def test_a_dead_holder_leads_the_page_in_the_colour_of_a_warning(show):
+    healthy_colour = show(**HEALTHY).run(COLOUR)
+    gone = [Problem(Level.WARNING, "holder_gone", f"r{n}", "", "", down_holder="n3") for n in range(40)]
+    work = Work(gone, [Service("web", "running", ["n2"], 1, AT, ["n1"], {}, [])])
+    browser = show(work=work.data(), overview=[entry.data() for entry in overview(work)])
+    assert browser.run(HEADLINE) == "Node n3 is down, but still holds 40 roles."
+    assert browser.run(COLOUR) != healthy_colour
+    assert texts(browser, "#problems b") == ["n3 is down, but still holds r0, r1, r2 and 37 more"]
+
+
+def clock_time(browser, iso, length):
+    return browser.run(f"new Date({iso!r}).toLocaleTimeString('en-GB')")[:length]
+
+
+@pytest.mark.slow
+def test_the_page_dates_its_data_by_the_agents_clock(show):
+    asked = "2026-12-01T12:34:56Z"
+    browser = show(outcome="no_quorum", work=None, asked=asked, confirmed=AT)
+    assert texts(browser, "#seen")[0].endswith(clock_time(browser, asked, 8))
+    browser.run("window.fetch = () => Promise.reject(new Error())")
+    browser.wait_for(f"{HEADLINE} == 'n1 is not responding.'")
+    roles = texts(browser, "#detail")[0].partition("The roles below are as they were at")[2]
+    assert clock_time(browser, AT, 5) in roles
+
+
+@pytest.mark.slow
+def test_a_status_stops_being_current_before_the_request_to_a_frozen_agent_times_out(show):
+    browser = show(**HEALTHY)
+    browser.run("window.fetch = () => new Promise(() => {})")
+    browser.wait_for(f"{HEADLINE} == 'Waiting for a current status from n1.'")
+    assert browser.run("document.title").startswith("Waiting")
+    assert browser.run("document.querySelector('#data').className") == "old"
+
+
+@pytest.mark.slow
+def test_a_hidden_tab_does_not_claim_to_be_healthy(show):
+    browser = show(**HEALTHY)
+    assert browser.run("document.title").startswith("No problems found")
+    other = browser.ask("Target.createTarget", on_page=False, url="about:blank")["targetId"]
+    try:
+        browser.wait_for("document.hidden")
+        browser.wait_for("document.title.startsWith('Not updated since')")
+    finally:
+        browser.ask("Target.closeTarget", on_page=False, targetId=other)
+        browser.ask("Page.bringToFront")
+    browser.wait_for("document.title.startsWith('No problems found')")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["a  b", "a  `b`"])
+def test_a_copied_hint_keeps_the_spaces_in_a_name(show, role):
+    command = f"polity log '{role}'"
+    browser = show(work=Work([Problem(Level.ERROR, "down", role, "is down", f"see `{command}`")]).data())
+    browser.run("getSelection().selectAllChildren(document.querySelector('#problems'))")
+    assert command in browser.run("getSelection().toString()")

@@ -39,6 +39,7 @@ STATUS = {
         "hint": "Run `polity doctor` there.",
     },
     "work": Work([Problem(Level.WARNING, "no_spare", None, "the quorum is lost", "")]).data(),
+    "overview": [],
     "nodes": [],
     "addresses": {"n1": "10.0.0.1", "n2": "10.0.0.2", "n3": "2001:db8:1234:5678:9abc:def0:1234:3"},
     "roles": [

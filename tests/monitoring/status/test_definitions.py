@@ -146,3 +146,8 @@ def test_the_hash_of_an_option_never_changes():
     """Nodes of different versions compare it."""
     entries = described({"--retries": ["2"], "command": ["a", "\udcff"]})
     assert entries == ("--retries=363cbc74 2", "command=87260bbf ")
+
+
+@pytest.mark.parametrize(("option", "seconds"), [("", 0), ("--start-within 2h", 7200)])
+def test_an_added_job_reports_how_late_it_may_start(reported, option, seconds):
+    assert reported(f"{BACKUP} {option} -- true").start_within_s == seconds

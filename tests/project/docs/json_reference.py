@@ -127,7 +127,7 @@ _VOTER_LIST = (
     Key("spares", "[text]", "the live nodes that can replace a voter"),
     _more("zones", "[zone]", "the zones that have a voter or a spare"),
     _more("may_fail_at_most", "count", "how many voters may fail while all others answer"),
-    _more("has_quorum", "yes/no", "whether enough voters answer to make a decision"),
+    _more("has_quorum", "yes/no", "whether enough voters answer and can write to make a decision"),
     _more(
         "is_changing",
         "yes/no",
@@ -144,7 +144,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
     "work": (
         Key("level", "ok|warning|error", "the level of the worst problem"),
         _more("headline", "text", "a one-line summary of the services and jobs"),
-        _more("summary", "text", "the same, or the holders if there is no service or job"),
+        _more("summary", "text", "the first line of `polity status`, which starts with any bad news"),
         Key("problems", "[problem]", "the problems, errors first"),
         Key("services", "[service]", "the state of each service"),
         Key("jobs", "[job]", "the state of each job"),
@@ -187,6 +187,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("kind", "text", "see [the list of problems](status.md#problems)"),
         Key("role", "text?", "the affected role; null for a problem of the whole cluster"),
         _more("node", "text?", "the affected node, if the problem concerns a single node"),
+        _more("down_holder", "text?", "the node that is down and still holds the role"),
         _more("text", "text", "what is wrong"),
         _more("hint", "text"),
     ),
@@ -832,6 +833,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
             "electorate?",
             "the voter list, as `polity voters` reports it",
         ),
+        _more("overview", "[problem]", "the problems as the page lists them, with similar ones merged"),
         _more("addresses", "texts by name", "the IP addresses of voters and holders"),
         Key("roles", "[held role]", "the state of each role"),
         _more("changes", "[change]", "recent changes of holders, newest first, excluding scheduled runs"),

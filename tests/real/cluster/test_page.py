@@ -191,7 +191,7 @@ def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
             browser.wait_for(f"{cells('sync')}.state == 'running'")
             db3.kill()
             look_when(f"{cells(UNRULY)}.help", "dead-holder")
-            browser.wait_for(f"{text_of('#headline')}.endsWith('; node db3 is down.')")
+            browser.wait_for(f"{text_of('#headline')}.toLowerCase().includes('node db3 is down')")
             assert browser.run(cells(UNRULY))["holder"].endswith("has failed")
             assert "on db3, started, but the node is down" in browser.run(text_of("#jobs"))
             command = browser.run(cells(UNRULY))["help"].splitlines()[-1]

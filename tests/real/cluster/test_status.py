@@ -4,6 +4,10 @@ import signal
 
 import pytest
 
+from polity_cli.core.client.client import open_session
+from polity_cli.core.config import settings
+from polity_cli.core.operations.reports import read_reports
+from polity_cli.devcluster import wait_for
 from tests.real.cluster.commands import KINDS
 from tests.support.commands import answer_of
 from tests.support.forked_commands import run_on
@@ -46,3 +50,17 @@ def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(
             node.kill()
         done = run_on(first, "status")
         assert (done.returncode, "there is no quorum" in done.stdout) == (5, True)
+
+
+def test_a_crontab_entry_reports_how_late_it_may_start(cluster):
+    first = cluster(3, voters="agent")["n1"]
+    assert run_on(first, "found", "--min-votes", "2", "--wait").returncode == 0
+    for role, options in (("late", ("--start-within", "2h")), ("plain", ())):
+        assert run_on(first, "run", role, "--slot", "* * * * *", *options, "--", "true").returncode == 0
+    with open_session(settings.load(environ=first.env)) as session:
+
+        def limits():
+            reports = read_reports(session, ["n1"]).values()
+            return {work.role: work.start_within_s for report in reports for work in report.work}
+
+        wait_for(lambda: limits() == {"late": 7200, "plain": 0}, 30, "the report", seen=lambda: str(limits()))

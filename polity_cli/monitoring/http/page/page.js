@@ -3,6 +3,7 @@
 
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
+const CURRENT_MS = 9000; // how long a response counts as current: the pause, and a read that waits for a frozen voter
 const FIRST_ROLES = 24; // how many rows each table has before "Show all" is clicked
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
@@ -12,8 +13,10 @@ const STATES = { crashing: "keeps failing", cut_off: "interrupted", overrun: "ru
 
 const $ = (id) => document.getElementById(id);
 let state = null; // the latest response
-let answeredAt = null;
+let receivedAt = 0; // by this browser's clock, which may differ from the agent's
 let isUnreachable = false; // the latest request has failed
+let isWaiting = false; // a request is in progress
+let wasOverdue = false; // when the page was last rendered
 let showsAll = false;
 let timer = 0;
 const shown = {}; // what each part of the page shows now
@@ -75,17 +78,26 @@ const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(ro
 const problemsOf = (role) => (state.work?.problems ?? []).filter((one) => one.role === role);
 const hasError = (row) => problemsOf(row.role).some((one) => one.level === "error");
 const cannotWrite = (voter) => voter.can_write === false;
-const isCurrent = () => !isUnreachable && state.outcome === "told";
+// The wall clock also advances while this computer sleeps.
+const isOverdue = () => Boolean(state) && Math.abs(Date.now() - receivedAt) > CURRENT_MS;
+const isOutdated = () => isUnreachable || isOverdue();
+const isCurrent = () => !isOutdated() && state.outcome === "told";
+const entries = () => state.overview ?? state.work?.problems ?? []; // an open page may meet an older agent
 // A node may be named "constructor". A page that stays open may meet an agent that sends no addresses.
 const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {}, node) ? state.addresses[node] : "");
 
+// Describes when the roles on the page were true. That may be long before the latest response.
+function ageOfRoles() {
+  if (!state.roles.length) return "";
+  if (!state.confirmed) return `The roles below come from the local records of ${state.node}, and may be out of date.`;
+  const cause = state.outcome === "no_quorum" ? ", when a quorum was last reached" : "";
+  return `The roles below are as they were at ${when(new Date(state.confirmed))}${cause}.`;
+}
+
 // The summary for a node without a quorum. It cannot tell whether the others are down, or it is cut off from them.
 function withoutQuorum() {
-  const { node, error, hint, confirmed, electorate } = state;
-  const asOf = confirmed
-    ? `The roles below are as they were at ${when(new Date(confirmed))}, when a quorum was last reached.`
-    : `The roles below come from the local records of ${node}, and may be out of date.`;
-  const age = state.roles.length ? asOf : "";
+  const { node, error, hint, electorate } = state;
+  const age = ageOfRoles();
   if (electorate?.has_quorum) return ["The voters are responding too slowly.", `${sentence(error)} ${age}`, sentence(hint)];
   const headline = `${node} cannot reach a quorum.`;
   const advice = electorate?.hint || sentence(hint);
@@ -107,21 +119,19 @@ function withoutQuorum() {
 // Returns the summary at the top of the page: a headline, a detail, and paragraphs of advice.
 function verdict() {
   const node = state?.node ?? "This node";
-  if (isUnreachable) {
-    if (!state) return ["The polity agent is not responding.", "This page will retry automatically."];
-    return [
-      `${node} is not responding.`,
-      `Its polity agent last responded at ${when(answeredAt)}. The page shows the state at that time.`,
-      "Open the page of another node, or run `polity voters` there.",
-    ];
+  if (!state) return ["The polity agent is not responding.", "This page will retry automatically."];
+  if (isOutdated()) {
+    const age = `Its latest status is from ${when(new Date(state.asked))}. ${ageOfRoles()}`;
+    if (!isUnreachable) return [`Waiting for a current status from ${node}.`, age];
+    return [`${node} is not responding.`, age, "Open the page of another node, or run `polity voters` there."];
   }
-  const { outcome, error, hint, confirmed, electorate } = state;
+  const { outcome, error, hint, electorate } = state;
   if (outcome === "no_quorum") return withoutQuorum();
   if (state.is_unfounded) {
     return [`${node} is not part of a cluster yet.`, sentence(error), sentence(hint)];
   }
   if (outcome === "error") {
-    const old = confirmed ? `The page shows the state at ${when(new Date(confirmed))}.` : "";
+    const old = ageOfRoles();
     const isShort = error.length < 45;
     return isShort ? [sentence(error), old, sentence(hint)] : [`${node} cannot read the state of the cluster.`, `${sentence(error)} ${old}`, sentence(hint)];
   }
@@ -135,7 +145,7 @@ function verdict() {
   ].filter(Boolean).join(" ");
   const rest = outlook(electorate, faults ? " more" : "");
   const voters = faults || (enrolled.length === 1 ? "The only voter is responding." : `All ${enrolled.length} voters are responding.`);
-  const advice = state.work?.problems.slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
+  const advice = entries().slice(0, FIRST_PROBLEMS).some((one) => one.hint === electorate.hint) ? "" : electorate.hint;
   // `work` is null without a quorum.
   return state.work ? [`${state.work.summary}.`, `${voters} ${rest}`, advice] : [voters, rest, advice];
 }
@@ -143,7 +153,7 @@ function verdict() {
 // What the next failure of a voter would mean, unless a problem in the list says that already.
 function outlook({ may_fail: spare, has_quorum: hasQuorum }, more) {
   if (spare > 0) return `The cluster can tolerate ${spare}${more} voter ${spare === 1 ? "failure" : "failures"}.`;
-  const listedProblems = state.work?.problems.slice(0, FIRST_PROBLEMS) ?? [];
+  const listedProblems = entries().slice(0, FIRST_PROBLEMS);
   if (listedProblems.some(({ kind }) => kind === "no_spare" || kind === "no_writes")) return "";
   const effect = state.work?.services.length || state.work?.jobs.length ? "all services and jobs stop" : "all elections fail";
   return hasQuorum ? `If 1${more} voter fails, ${effect}.` : `Without a quorum, ${effect}.`;
@@ -440,20 +450,26 @@ function render() {
   show("headline", [headline], (text) => text);
   show("detail", [detail.trim()].filter(Boolean), (text) => text);
   show("advice", advice.filter(Boolean), (text) => make("p", "", ...withCommands(text)));
-  document.title = `${headline.replace(/\.$/, "")} · polity`;
+  // A hidden page does not poll, so its title cannot vouch for anything.
+  const title = document.hidden && state ? `Not updated since ${when(new Date(state.asked))}` : headline;
+  document.title = `${title.replace(/\.$/, "")} · polity`;
+  wasOverdue = isOverdue();
   if (!state) return;
   const isOld = !isCurrent();
   const voters = state.electorate?.voters ?? [];
-  const problems = isOld ? [] : state.work?.problems ?? [];
+  const problems = isOld ? [] : entries();
   const more = problems.length - FIRST_PROBLEMS;
   const rest = { level: "warning", text: `and ${more} more`, hint: "`polity status --all` lists them" };
   show("problems", [...problems.slice(0, FIRST_PROBLEMS), ...(more > 0 ? [rest] : [])], problemItem);
   const planned = ["drained", "leaving", "paused", "pinned"].flatMap((what) => (state.work?.[what] ?? []).map((one) => [what, one]));
   show("maintenance", isOld ? [] : planned, maintenanceItem);
   $("state").classList.toggle("trouble", isOld || state.work?.level === "error");
-  $("electorate").classList.toggle("old", isUnreachable);
+  $("state").classList.toggle("at-risk", !isOld && state.work?.level === "warning");
+  $("electorate").classList.toggle("old", isOutdated());
   $("data").classList.toggle("old", isOld);
-  $("seen").textContent = `${state.node ? `reported by ${state.node} at ` : ""}${answeredAt.toLocaleTimeString("en-GB")}`;
+  const asked = new Date(state.asked);
+  const askedAt = `${dayOf(asked)} ${asked.toLocaleTimeString("en-GB")}`.trim();
+  $("seen").textContent = state.node ? `reported by ${state.node} at ${askedAt}` : askedAt;
   $("electorate").hidden = !show("voters", voters.map((voter) => [voter, addressOf(voter.node)]), voterItem);
   show("nodes", isOld ? [] : nodeNotes(), (text) => make("li", "", text));
   $("data").hidden = isOld && !state.roles.length;
@@ -462,18 +478,20 @@ function render() {
 }
 
 async function update() {
+  if (isWaiting) return;
+  isWaiting = true;
   clearTimeout(timer);
   try {
     const response = await fetch("status", { cache: "no-store", signal: AbortSignal.timeout?.(TIMEOUT_MS) });
     if (!response.ok) throw new Error(response.statusText);
     state = await response.json();
-    answeredAt = new Date();
+    receivedAt = Date.now();
     isUnreachable = false;
   } catch {
     isUnreachable = true;
   }
+  isWaiting = false;
   render();
-  clearTimeout(timer);
   if (!document.hidden) timer = setTimeout(update, EVERY_MS);
 }
 
@@ -482,5 +500,9 @@ $("all").addEventListener("click", () => {
   showsAll = true;
   showRoles();
 });
-document.addEventListener("visibilitychange", () => document.hidden || update());
+document.addEventListener("visibilitychange", () => {
+  if (state) render();
+  if (!document.hidden) update();
+});
+setInterval(() => isOverdue() !== wasOverdue && render(), 1000);
 update();

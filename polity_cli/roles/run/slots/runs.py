@@ -48,6 +48,8 @@ _CRON_START_WINDOW_S = 60
 """Cron starts a job within its scheduled minute, so a pause that begins later did not skip the slot."""
 MAY_TAKE_S = 300
 """How late a command may start: the election takes time, and an earlier command may still run."""
+_MAX_START_WITHIN_S = 1e6
+"""The largest value that --start-within accepts. A damaged report may contain more."""
 
 
 class SlotPaused(SlotTaken):
@@ -515,12 +517,16 @@ def _is_another_job(run: SlotRun, spec: RunSpec, slot: Slot, node: str) -> bool:
     return run.node == node or not run.user.has_times_of(slot.line)
 
 
-def due_slots(line: str, count: int, now_s: float | None = None) -> list[str]:
+def missed_after_s(start_within_s: float) -> float:
+    """Return how long after its time a slot without a run counts as missed. 0 means no --start-within."""
+    return min(max(MAY_TAKE_S, start_within_s), _MAX_START_WITHIN_S)
+
+
+def due_slots(line: str, count: int, now_s: float | None = None, start_within_s: float = 0) -> list[str]:
     """Return the latest slots of a cron line whose commands must have started by now. Raises BadInput."""
     now_s = time() if now_s is None else now_s
-    before_s = now_s - MAY_TAKE_S
-    # A line has at most one slot a minute.
-    slots = latest_slots(line, count + MAY_TAKE_S // 60, datetime.fromtimestamp(now_s, cron_zone()))
+    before_s = now_s - missed_after_s(start_within_s)
+    slots = latest_slots(line, count + 1, datetime.fromtimestamp(before_s, cron_zone()))
     return [slot for slot in slots if time_of(slot).timestamp() < before_s][:count]
 
 

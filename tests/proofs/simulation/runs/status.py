@@ -26,6 +26,7 @@ from polity_cli.core.config.settings import load
 from polity_cli.monitoring.status import schedules, status
 from polity_cli.monitoring.status.work import Level
 from polity_cli.monitoring.view.role_uses import HAND_OVER_S
+from polity_cli.roles.run.slots import runs
 from polity_cli.roles.run.slots.cron import slot_of
 from polity_cli.roles.run.spec import Bounds
 from tests.proofs.checkers.operation import Violation
@@ -146,7 +147,8 @@ class Watched(Simulation):
 
     def _give_clocks(self, patch: pytest.MonkeyPatch) -> None:
         patch.setattr(status, "thread_time", lambda: 0.0)
-        patch.setattr(schedules, "MAY_TAKE_S", _MAY_TAKE_S)
+        for module in (schedules, runs):
+            patch.setattr(module, "MAY_TAKE_S", _MAY_TAKE_S)
         patch.setattr(schedules, "_times_of", schedules._times_of.__wrapped__)
 
     def _play_commands(self, patch: pytest.MonkeyPatch) -> None:
