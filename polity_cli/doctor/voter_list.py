@@ -20,9 +20,9 @@ from polity_cli.core.membership.bootstrap import (
     too_many_voters_error,
 )
 from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
+from polity_cli.core.membership.quorum_health import QuorumHealth, quorum_health
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.census import find_untagged_members, minority_error
-from polity_cli.core.membership.quorum_health import QuorumHealth, quorum_health
 from polity_cli.core.operations.existing_cluster import find_existing_cluster
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.starting_agents import MIN_VOTERS

@@ -5,7 +5,7 @@ The result types are part of the public API. docs/reference/json.md describes th
 *Work* means services and jobs.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 

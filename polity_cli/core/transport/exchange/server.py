@@ -46,8 +46,8 @@ from polity_cli.core.transport.exchange.greetings import Greeter
 from polity_cli.core.transport.exchange.host import ExchangeHost, RunFileProvider
 from polity_cli.core.transport.exchange.link import Link
 from polity_cli.core.transport.exchange.listener import (
-    listen_shared,
     listen_if_disk_is_writable,
+    listen_shared,
     listen_when_disk_is_writable,
 )
 from polity_cli.core.transport.exchange.local_port import LocalPort

@@ -26,7 +26,7 @@ from polity_cli.core.config.settings import load
 from polity_cli.monitoring.status import schedules, status
 from polity_cli.monitoring.status.work import Level
 from polity_cli.monitoring.view.role_uses import HAND_OVER_S
-from polity_cli.roles.run.slots import runs
+from polity_cli.roles.run.slots import runs as slot_runs
 from polity_cli.roles.run.slots.cron import slot_of
 from polity_cli.roles.run.spec import Bounds
 from tests.proofs.checkers.operation import Violation
@@ -147,7 +147,7 @@ class Watched(Simulation):
 
     def _give_clocks(self, patch: pytest.MonkeyPatch) -> None:
         patch.setattr(status, "thread_time", lambda: 0.0)
-        for module in (schedules, runs):
+        for module in (schedules, slot_runs):
             patch.setattr(module, "MAY_TAKE_S", _MAY_TAKE_S)
         patch.setattr(schedules, "_times_of", schedules._times_of.__wrapped__)
 
