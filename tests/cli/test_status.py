@@ -187,3 +187,12 @@ def said(monkeypatch):
 def test_without_serf_nothing_is_reported_as_healthy(tmp_path):
     done = polity("status", "--json", POLITY_STATE_DIR=str(tmp_path))
     assert (done.returncode, answer_of(done)["outcome"]) == (7, "error")
+
+
+def test_a_role_whose_holder_is_down_is_listed_before_the_healthy_ones():
+    roles = [
+        service(held("db1"), role=f"r{n}", use=None, gone=", and is failed" * (n == 19)) for n in range(20)
+    ]
+    lines = screen(view_of(roles), shows_all=False)
+    head = next(index for index, line in enumerate(lines) if line.startswith("ROLE "))
+    assert lines[head + 1].startswith("r19 ")

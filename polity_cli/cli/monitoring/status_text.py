@@ -46,6 +46,9 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
     services = [_with_suspension(_service_row(service), work) for service in work.services]
     jobs = [_with_suspension(_job_row(job), work) for job in work.jobs]
     others = [_with_suspension(_service_row(role), work) for role in work.held]
+    troubled = {problem.role for problem in work.problems}
+    for rows in (services, jobs, others):
+        rows.sort(key=lambda row: row[0] not in troubled)
     has_only_roles = not services and not jobs
     title = "ROLE" if has_only_roles else "OTHER ROLE"
     parts = [
