@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 
 from polity_cli.core.consensus.quorum import QuorumPercentage
@@ -9,6 +11,7 @@ from polity_cli.core.consensus.voter_list import Enrolled, first_record
 from polity_cli.core.membership.voters import read_voter_status
 from polity_cli.doctor.finding import FAIL, OK, WARN
 from polity_cli.doctor.voter_list import check_voter_list
+from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline
 from tests.proofs.simulator.cluster import voter_set
 from tests.proofs.simulator.memory_ledger import MemoryLedger
@@ -113,3 +116,8 @@ def test_during_a_change_doctor_and_voters_report_the_weaker_voter_set(simulated
     found = findings(cluster, "n3")["quorum"]
     assert (found.level, found.text[: len(text)]) == (level, text)
     assert read_voter_status(cluster.session("n3"), deadline=Deadline(5)).quorum_margin == margin
+    # The status and `/ready` rely on reads, so those must fail in the same cases.
+    with pytest.raises(NoQuorum) if margin < 0 else nullcontext():
+        cluster.session("n3").tenure_of("ready", deadline=Deadline(5))
+    with pytest.raises(NoQuorum) if margin < 0 else nullcontext():
+        cluster.session("n3").holders(deadline=Deadline(5))

@@ -360,7 +360,8 @@ class Work(NamedTuple):
     def summary(self) -> str:
         """The first line of `polity status`: a verdict on the whole cluster, with any bad news first."""
         if any(problem.kind == ProblemKind.NO_WRITES for problem in self.problems):
-            return "There is no quorum, because too few voters can write to disk"
+            down = f"; {describe_down_nodes(self.down_nodes)}" if self.down_nodes else ""
+            return f"There is no quorum, because too few voters can write to disk{down}"
         if self.level is Level.ERROR:
             return self.headline
         clauses = list(self._bad_news())

@@ -46,16 +46,16 @@ def report_of(job: JobDefinition) -> WorkReport:
     )
 
 
+def catches_up(work: WorkReport) -> bool:
+    """Return whether a reported job has --catch-up."""
+    return "--catch-up" in options_of(work)
+
+
 def _start_within_s(job: JobDefinition) -> float:
     try:
         return seconds(job.options.get("start_within", 0.0))
     except ValueError:  # the unit file was edited
         return 0.0
-
-
-def catches_up(work: WorkReport) -> bool:
-    """Return whether a reported job has --catch-up."""
-    return "--catch-up" in options_of(work)
 
 
 def belongs_to(job: JobDefinition, settings: Settings) -> bool:
