@@ -15,7 +15,6 @@ The process's proof also selects the purpose of the connection: MESSAGES to the 
 """
 
 import hmac
-import os
 import socket
 import struct
 from collections.abc import Callable, Iterable
@@ -123,11 +122,6 @@ class AgentAddress:
             with suppress(OSError):
                 return self.connect_shared(MESSAGES)
             raise
-        except ConnectionRefusedError:
-            with suppress(OSError):
-                if _is_irreplaceable(self.path):
-                    return self.connect_shared(MESSAGES)
-            raise
 
     def connect_shared(self, purpose: str) -> tuple[socket.socket, Handshake]:
         """Connect to the shared socket, and send this process's proof. Raises OSError."""
@@ -152,12 +146,6 @@ class AgentAddress:
             handshake = Handshake(self._key, _AgentAccess(token, credentials_of(sock)))
             on_error.pop_all()
         return sock, handshake
-
-
-def _is_irreplaceable(path: str) -> bool:
-    """Return whether a running agent may have been unable to replace the socket of the previous one."""
-    disk = os.statvfs(path)
-    return bool(disk.f_flag & os.ST_RDONLY or (disk.f_files and not disk.f_favail))
 
 
 def _connect(address: str) -> socket.socket:
