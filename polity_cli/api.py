@@ -18,7 +18,7 @@ from weakref import WeakSet, WeakValueDictionary
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.explain import error_of
-from polity_cli.core.client.session import TENURES, Session
+from polity_cli.core.client.session import DEFAULT_OPTIONS, TENURES, Session, SessionOptions
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S, TAKE_OVER_TIMEOUT_S
 from polity_cli.core.config.table_warnings import table_warning
 from polity_cli.core.consensus.drain_marks import roles_in
@@ -66,6 +66,9 @@ from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
 
 preload("serf.lamport", "version")  # the public names that this module does not import
+
+_READ_OPTIONS = SessionOptions(waits_for_agent=True)
+_ELECTION_OPTIONS = SessionOptions(waits_for_agent=True, needs_reasons=True)
 
 
 @rewords_errors
@@ -427,7 +430,7 @@ class Polity:
         def elect(session: Session, name: str, *, deadline: Deadline) -> Outcome:
             return elect_node(session, request._replace(role=name), deadline, take_over=take_over)
 
-        return self._start(Purpose.ELECT, elect, role, timeout_s)
+        return self._start(Purpose.ELECT, elect, role, timeout_s, _ELECTION_OPTIONS)
 
     def run_recall_election(
         self,
@@ -709,11 +712,12 @@ class Polity:
         return Watch(feed)
 
     @contextmanager
-    def _session(self, stop: Stop | None = None) -> Iterator[Session]:
+    def _session(
+        self, stop: Stop | None = None, options: SessionOptions = _READ_OPTIONS
+    ) -> Iterator[Session]:
         if self._closed.is_set() and not self._backend.has_callers_serf:  # the client would connect again
             raise SerfUnreachable("this Polity is closed", hint="make a new one with Polity()")
-        with self._client.session(stop) as session:
-            session.waits_for_agent = True
+        with self._client.session(stop, options=options) as session:
             try:
                 yield session
             finally:
@@ -721,9 +725,17 @@ class Polity:
                     self.log.warning("%s", rollback_advice(session.rolled_back))
 
     def _start(
-        self, purpose: Purpose, operation: Callable[..., Outcome], role: str, timeout_s: float
+        self,
+        purpose: Purpose,
+        operation: Callable[..., Outcome],
+        role: str,
+        timeout_s: float,
+        options: SessionOptions = DEFAULT_OPTIONS,
     ) -> Election:
-        """Run `operation(session, role, deadline=...)` in a new thread."""
+        """Run `operation(session, role, deadline=...)` in a new thread.
+
+        By default it does not wait for a slow agent, because the caller may be handing its role over.
+        """
         check_for_fork()
         election = Election()
         self._running.add(election)
@@ -732,8 +744,7 @@ class Polity:
         @library_errors()
         def run() -> Tenure:
             try:
-                with self._session(election._abort) as session:
-                    session.waits_for_agent = False  # this may be a holder that hands its role over
+                with self._session(election._abort, options) as session:
                     deadline = Deadline(timeout_s)
                     outcome = operation(session, role, deadline=deadline)
                     if other := session.meant_instead(role, outcome, deadline):

@@ -69,6 +69,7 @@ class Components:
 
     def __init__(self, context: FeatureContext) -> None:
         self._context = context
+        self._dialer = context.client.dialer
         self._notify_topics: dict[str, Topic] = {}
         """The questions that the notifier answers. It is updated in place, because the exchange keeps it."""
         self._node_topics: dict[str, Topic] = {}
@@ -166,7 +167,9 @@ class Components:
 
     def _restart_failover(self, settings: Settings) -> None:
         self._failover_thread.end(COMPONENT_STOP_TIMEOUT_S)
-        self._failover_thread.start(FailoverService(settings, self._failover_thread.stop).run)
+        self._failover_thread.start(
+            FailoverService(settings, self._failover_thread.stop, dialer=self._dialer).run
+        )
 
     def _restart_watcher(self, settings: Settings) -> None:
         self._watch_thread.end(0)
@@ -176,7 +179,7 @@ class Components:
         if settings.watch is not None:
             from polity_cli.roles.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
 
-            watcher = AgentWatcher(settings, self._watch_thread.stop)
+            watcher = AgentWatcher(settings, self._watch_thread.stop, self._dialer)
             watcher.start()
             self._watcher = watcher
 
@@ -238,7 +241,7 @@ class Components:
         if settings.http is not None:
             from polity_cli.monitoring.http.service import HttpService  # noqa: PLC0415 - server and status take memory
 
-            self._http = HttpService(settings, self._report_store)
+            self._http = HttpService(settings, self._report_store, self._dialer)
             self._http_thread.start(self._http.run)
             if self._node is not None and self._ledger_path is not None:  # otherwise `on_connected` does this
                 self._http.start_answering(self._node, self._ledger_path)
@@ -251,7 +254,9 @@ class Components:
         if settings.notify is not None:
             from polity_cli.monitoring.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
-            service = NotifyService(settings, node, self._context.is_voter, self._notify_thread.stop)
+            service = NotifyService(
+                settings, node, self._context.is_voter, self._notify_thread.stop, self._dialer
+            )
             self._notify_topics.update(service.topics)
             self._report_store.notify_error = service.error
             self._notify_thread.start(service.run)

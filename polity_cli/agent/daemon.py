@@ -88,7 +88,7 @@ class Agent:
         self._state = VoterState()
         self._lock = AgentLock(self._leaving, launch.log)
         self._served_serf = ServedSerf()
-        self._client = Client(settings, is_service=True)
+        self._client = Client(settings, is_service=True, dialer=AgentDialer())
         self._maintainer = MembershipMaintainer(
             settings, self._client, self._leaving, self._state.set_is_voter
         )
@@ -302,7 +302,6 @@ def serve(
     warn_about_zone(settings)
     end_on_shortage()
     leave_no_lock_file()
-    Client.dialer = AgentDialer()
     own_agent_unavailable.set()
     agent = Agent(settings, load_settings, assemble, launch, sets_voter_tag=sets_voter_tag, expect=expect)
     agent.run()

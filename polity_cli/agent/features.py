@@ -24,7 +24,10 @@ COMPONENT_STOP_TIMEOUT_S = 10.0
 
 
 class FeatureContext(NamedTuple):
-    """What the features get from the agent. `client.settings` is always the current configuration."""
+    """What the features get from the agent. `client.settings` is always the current configuration.
+
+    A feature that makes a client of its own passes it `client.dialer`.
+    """
 
     client: Client
     load_settings: Callable[[], Settings]

@@ -9,7 +9,7 @@ from contextlib import closing, suppress
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.local import node_name, voter_nodes
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
 from polity_cli.core.config.voter_tag import tag_obstacle
 from polity_cli.core.consensus.shell import shell_word
@@ -177,12 +177,13 @@ def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None)
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):
             yield from check_roles(settings, roles_to_check(settings, ledger))
+    has_quorum = _has_quorum(findings)
     with (
         suppress(LedgerError),
         Client(settings, serf=serf) as client,
-        client.session() as session,
+        client.session(options=SessionOptions(keeps_to_own_cluster=has_quorum)) as session,
     ):
-        yield from check_holders(session, has_quorum=_has_quorum(findings))
+        yield from check_holders(session, has_quorum=has_quorum)
 
 
 def _check_unused_ledgers(

@@ -21,12 +21,12 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
 
     They are only warnings here, because they do not mean that this node is broken.
 
-    Without a quorum, only holders that are gone are reported, based on the local ledger.
+    Without a quorum, only holders that are gone are reported, based on the local ledger. With one,
+    another cluster hides the roles unless the session `keeps_to_own_cluster`.
     """
     survey, facts = StatusSurvey(is_once=True), None
     with suppress(NoQuorum, Unfit):  # other checks report these errors
         if has_quorum:
-            session.keep_to_own_polity()
             listed = read_active(session, Deadline(_TIMEOUT_S))
             survey.ask_nodes(session)
             facts = survey.update(session, listed, may_ask=True)

@@ -66,8 +66,6 @@ class Election(Future[Tenure]):
 
 def elect_node(session: Session, request: ElectionRequest, deadline: Deadline, *, take_over: bool) -> Outcome:
     """Run the election of `Polity.run_election`. Raises an error unless this node then holds the role."""
-    session.needs_reasons = True
-    session.waits_for_agent = True
     result = run_election(session, request, deadline, TakeOver(session) if take_over else None)
     if result.error is not None:
         raise result.error

@@ -13,7 +13,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, suppress
 from copy import copy
 from functools import partial
 from math import inf
@@ -21,7 +21,7 @@ from types import TracebackType
 from typing import Self, TypeVar
 
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.operations.holder_notes import given_reason
 from polity_cli.core.operations.library_errors import library_errors
@@ -76,11 +76,10 @@ _wait_lists: "weakref.WeakValueDictionary[Hashable, WaitList[Hold]]" = weakref.W
 class _ReasonFrontend(Frontend):
     """The frontend of a hold that may give up, and then raises an error with the holder's reason."""
 
-    @contextmanager
-    def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
-        with super().session(client, timeout_s) as session:
-            session.needs_reasons = True
-            yield session
+    def session(
+        self, client: Client, timeout_s: float, options: SessionOptions
+    ) -> AbstractContextManager[Session]:
+        return super().session(client, timeout_s, options._replace(needs_reasons=True))
 
 
 @checks_types

@@ -6,7 +6,7 @@ from typing import NamedTuple, TypeVar
 
 from polity_cli.core.client.client import open_session
 from polity_cli.core.client.connect import connect_to_serf
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.core.membership import bootstrap, voters
@@ -136,8 +136,7 @@ class NodeReadiness:
         """Bootstrap the cluster once its voters have joined, or add this node's voter to an existing one."""
 
         def attempt() -> BootstrapProgress:
-            with open_session(self._settings) as session:
-                session.suppress_hook_checks()
+            with open_session(self._settings, options=SessionOptions(suppresses_hook_checks=True)) as session:
                 return self._bootstrap_or_join(session, self._deadline.within(_ATTEMPT_S))
 
         errors = (NoQuorum, OutcomeUnknown, FoundingRefused)

@@ -5,6 +5,7 @@ from math import inf
 from typing import Any, Self, cast
 
 from polity_cli.core.client.explain import error_of, paused, slot_taken
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
@@ -66,8 +67,7 @@ class FakeRun:
         self.seats = spec.seats
         self.held: HeldRole | None = None
         self._blocks, self._voters, self._spec, self._stop = blocks, blocks.voters, spec, stop
-        self._session = FakeSession(blocks.voters, node, Stop())
-        self._session.needs_reasons = True
+        self._session = FakeSession(blocks.voters, node, Stop(), SessionOptions(needs_reasons=True))
         self._is_nested = is_nested
 
     @property

@@ -11,7 +11,7 @@ from polity_cli.core.client.addresses import Contact
 from polity_cli.core.client.broadcast import SystemRandomness
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.ledger_reader import LedgerReader
-from polity_cli.core.client.session import TENURES, Session
+from polity_cli.core.client.session import DEFAULT_OPTIONS, TENURES, Session, SessionOptions
 from polity_cli.core.config.environment import DEFAULT_NAMESPACE
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus import verdicts
@@ -96,8 +96,11 @@ class FakeVoters:
 class FakeSession(Session):
     """A session that builds operations like the real one, but decides them in memory."""
 
-    def __init__(self, voters: FakeVoters, node: str, stop: Stop) -> None:
+    def __init__(
+        self, voters: FakeVoters, node: str, stop: Stop, options: SessionOptions = DEFAULT_OPTIONS
+    ) -> None:
         self.node, self.stop, self._memory = node, stop, voters
+        self._options = options
         self.namespace = DEFAULT_NAMESPACE
         self.voters = cast(Any, SimpleNamespace(rng=SystemRandomness()))
         # This ledger belongs to no listed voter, so queries about queues go to `self.voters`.
@@ -135,9 +138,6 @@ class FakeSession(Session):
     def contacts(self) -> dict[str, Contact]:
         nodes = enumerate(self.members(), 1)
         return {node.name: Contact(f"192.0.2.{number}", {"polity": "voter"}) for number, node in nodes}
-
-    def keep_to_own_polity(self) -> None:
-        pass
 
     def voter_list(self, *, deadline: Deadline | None = None) -> VoterList:
         return self._memory.voter_list
@@ -202,15 +202,19 @@ class FakeSession(Session):
 class FakeClient:
     """The part of `Client` that `Polity` and its watches use."""
 
-    def __init__(self, voters: FakeVoters, node: str, new_session: Callable[[Stop], Session]) -> None:
+    def __init__(
+        self, voters: FakeVoters, node: str, new_session: Callable[[Stop, SessionOptions], Session]
+    ) -> None:
         self.settings = Settings(
             f"{voters.voter_list.polity.hex()}/{node}", None, "", DEFAULT_NAMESPACE, None
         )
         self._voters, self._new_session = voters, new_session
 
     @contextmanager
-    def session(self, stop: Stop | None = None) -> Iterator[Session]:
-        yield self._new_session(stop or Stop())
+    def session(
+        self, stop: Stop | None = None, *, options: SessionOptions = DEFAULT_OPTIONS
+    ) -> Iterator[Session]:
+        yield self._new_session(stop or Stop(), options)
 
     def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_FakeFollower":
         return _FakeFollower(self._voters, roles)

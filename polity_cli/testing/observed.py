@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from polity_cli.core.client.broadcast import SystemRandomness
 from polity_cli.core.client.leases import Leases
+from polity_cli.core.client.session import DEFAULT_OPTIONS, SessionOptions
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.operation import RetryTiming
@@ -34,8 +35,10 @@ _place_times_s = count(_LEASE_S, _LEASE_S)
 class ObservingSession(FakeSession):
     """A session of the fake that also answers questions about the blocks."""
 
-    def __init__(self, blocks: Blocks, node: str, stop: Stop) -> None:
-        super().__init__(blocks.voters, node, stop)
+    def __init__(
+        self, blocks: Blocks, node: str, stop: Stop, options: SessionOptions = DEFAULT_OPTIONS
+    ) -> None:
+        super().__init__(blocks.voters, node, stop, options)
         self._blocks = blocks
         self.voters = cast(Any, _FakeBroadcaster(blocks))
         self.leases = _FakeLeases(self, blocks)

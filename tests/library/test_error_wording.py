@@ -12,6 +12,7 @@ import pytest
 
 from polity_cli import BadInput, Polity, PolityError
 from polity_cli.core.client.ledger_reader import LedgerReader
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.operations.library_errors import library_errors
 from polity_cli.core.operations.seats import all_held
 from polity_cli.devcluster import wait_for
@@ -209,6 +210,6 @@ def test_a_hint_keeps_both_texts_when_it_is_extended_and_pickled():
 def test_a_role_that_looks_like_an_option_or_a_message_keeps_its_name(role):
     with pytest.raises(PolityError) as caught, library_errors():
         raise already_running_error(
-            SimpleNamespace(node="n1", ledger_reader=LedgerReader(None), needs_reasons=False), role
+            SimpleNamespace(node="n1", ledger_reader=LedgerReader(None), options=SessionOptions()), role
         )
     assert str(caught.value) == f"another block or run of {role} is already running on n1"

@@ -25,7 +25,7 @@ from polity_cli.cli.common.terminal import status_line
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.local import node_name, open_ledger
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.client.silent_voter import explain_missing_votes, explain_stopped_agent
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.operations.gate import Caller, admitted
@@ -98,23 +98,34 @@ class Invocation:
     def _disk_limit_s(self) -> float:
         return min(HUNG_S, self.options.timeout / 2)
 
-    def connect(self, *, warn_of_rollbacks: bool = True) -> Session:
+    def connect(
+        self,
+        *,
+        warn_of_rollbacks: bool = True,
+        waits_for_agent: bool = True,
+        reads_start_times: bool = False,
+        suppresses_hook_checks: bool = False,
+    ) -> Session:
         """Connect to the local Serf agent and return a session.
 
         Once connected, a stop signal no longer aborts the command at once: the operation first gets time to
-        report its outcome.
+        report its outcome. For the last three arguments, see `SessionOptions`.
         """
+        options = SessionOptions(
+            waits_for_agent=waits_for_agent,
+            reads_start_times=reads_start_times,
+            suppresses_hook_checks=suppresses_hook_checks,
+        )
         self._begin_serf_wait()
         progress = self.progress
         session = self._session = self._resources.enter_context(
-            self.client().session(self.interruption, self.options.timeout, watch=progress)
+            self.client().session(self.interruption, self.options.timeout, watch=progress, options=options)
         )
         self._resources.callback(
             lambda: progress.end(
                 session.undecodable_answers, session.rolled_back if warn_of_rollbacks else ()
             )
         )
-        session.waits_for_agent = True
         progress.members = session.members
         status_line.start(WAITING_FOR_VOTERS)
         self.interruption.defer_signals()

@@ -1,11 +1,10 @@
 """Lets a maintenance command wait for other nodes."""
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from functools import partial
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.services.maintenance.retry_loop import RetryLoop
 
 
@@ -21,11 +20,7 @@ def retry_loop_for(invocation: Invocation) -> RetryLoop:
 
     watch = progress if options.verbose else lambda event: None
     client = invocation.client()
-
-    @contextmanager
-    def open_session() -> Iterator[Session]:
-        with client.session(invocation.interruption, watch=watch) as session:
-            session.waits_for_agent = True
-            yield session
-
+    open_session = partial(
+        client.session, invocation.interruption, watch=watch, options=SessionOptions(waits_for_agent=True)
+    )
     return RetryLoop(open_session, invocation.deadline, invocation.interruption, report, retry=options.wait)

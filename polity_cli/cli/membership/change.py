@@ -138,8 +138,7 @@ def sync(dry_run: bool, even_if_it_blocks: bool, options: Options) -> int:
 
 def _ask_voters(invocation: Invocation, *, awaited: tuple[str, ...] = ()) -> VoterListStatus:
     """Connect, and find out which voters answer. Waits for answers from the `awaited` nodes."""
-    session = invocation.connect()
-    session.suppress_hook_checks()
+    session = invocation.connect(suppresses_hook_checks=True)
     return invocation.with_retries(
         lambda: voters.read_voter_status(session, deadline=invocation.deadline, awaited=awaited)
     )

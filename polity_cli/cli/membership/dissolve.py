@@ -42,8 +42,7 @@ def dissolve(yes: bool, options: Options) -> int:
     has lost its quorum or conflicts with an unrelated one.
     """
     with open_invocation("dissolve", options) as invocation:
-        session = invocation.connect()
-        session.suppress_hook_checks()
+        session = invocation.connect(suppresses_hook_checks=True)
         obsolete = dissolution.archive_if_followed(session)
         if obsolete and not dissolution.may_give_up_rescued(
             session, invocation.settings, invocation.deadline

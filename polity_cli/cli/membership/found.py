@@ -71,8 +71,7 @@ def found(
     sources = {context.get_parameter_source(name) for name in ("percent", "min_votes")}
     given_rule = None if sources == {ParameterSource.DEFAULT} else rule
     with open_invocation("found", options) as invocation:
-        session = invocation.connect()
-        session.suppress_hook_checks()
+        session = invocation.connect(suppresses_hook_checks=True)
         voter_list, is_new = invocation.with_retries(
             lambda: bootstrap.bootstrap_cluster(
                 session, expect=expect, rule=given_rule, deadline=invocation.deadline

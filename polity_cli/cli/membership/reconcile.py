@@ -32,9 +32,8 @@ def reconcile(options: Options) -> int:
     """
     with open_invocation("voters tend", options) as invocation:
         log_to_terminal(prefix="")
-        session = invocation.connect()
+        session = invocation.connect(suppresses_hook_checks=True)
         settings = invocation.settings
-        session.suppress_hook_checks()
         release_abandoned(session, settings)
         wait = partial(_sleep, invocation.interruption)
         try:

@@ -106,7 +106,7 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     with open_invocation("elect", options) as invocation:
         if warning := table_warning(invocation.settings, role):
             terminal.say(f"polity: {warning}")
-        invocation.connect().reads_start_times = not (quiet or options.as_json)
+        invocation.connect(reads_start_times=not (quiet or options.as_json))
         request = ElectionRequest(role, reason, retry=options.wait, suggests_take_over=not take_over)
         choice = SeatChoice(invocation.session, role, seats) if seats > 1 else None
         failover = _new_take_over(invocation.session) if take_over else None

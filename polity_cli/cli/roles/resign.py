@@ -56,8 +56,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         # This process holds the role's run lock, so a blocked stderr would keep the next run waiting.
         terminal.never_wait_for_stderr()
     with open_invocation("resign", options) as invocation:
-        session = invocation.connect()
-        session.waits_for_agent = False  # a standby may be waiting for the role
+        session = invocation.connect(waits_for_agent=False)  # a standby may be waiting for the role
         operation: Callable[..., Outcome] = partial(
             session.recall, holder=session.node, term=term, released=released, reason=reason
         )

@@ -83,7 +83,7 @@ def who(
     quiet = quiet or address
     with open_invocation("who", options) as invocation:
         if not cached:
-            invocation.connect().reads_start_times = _is_on_terminal() and not (quiet or options.as_json)
+            invocation.connect(reads_start_times=_is_on_terminal() and not (quiet or options.as_json))
         if seats > 1:
             answer = _answer_for_seats(invocation, role, seats, cached=cached, quiet=quiet, address=address)
         else:

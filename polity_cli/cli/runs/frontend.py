@@ -11,7 +11,7 @@ from polity_cli.cli.common.options import Location
 from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
 from polity_cli.cli.common.terminal import status_line
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.errors import PolityError
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.held_role import HeldRole
@@ -41,15 +41,15 @@ class TerminalFrontend(Frontend):
         return self._current_interruption.has_heard
 
     @contextmanager
-    def session(self, client: Client, timeout_s: float) -> Iterator[Session]:
+    def session(self, client: Client, timeout_s: float, options: SessionOptions) -> Iterator[Session]:
+        options = options._replace(reads_start_times=self._reads_start_times)
         progress = self._progress
         self.interruption.listen()
         try:
             status_line.start(f"waiting for the Serf agent at {client.settings.rpc_addr}")
-            with client.session(self.stop, timeout_s, watch=progress) as session:
+            with client.session(self.stop, timeout_s, watch=progress, options=options) as session:
                 progress.members = session.members
                 status_line.text = WAITING_FOR_VOTERS
-                session.reads_start_times = self._reads_start_times
                 self.interruption.defer_signals()
                 try:
                     yield session

@@ -148,6 +148,8 @@ class Broadcaster:
         rng: Randomness | None = None,
         remembered: Mapping[Source, int] | None = None,
         ignores_other_clusters: bool = False,
+        waits_for_agent: bool = False,
+        caller_deadline_s: float = inf,
         stale_nodes: StaleNodes | None = None,
         base_pace: RetryTiming | None = None,
         on_outcome: Callable[[Purpose, Verdict, float], None] | None = None,
@@ -164,8 +166,8 @@ class Broadcaster:
         """The delays of an operation while nothing is known about the speed of the voters."""
         self.backlog: Backlog | None = None
         """If set, it delays retries and deadlines while the hooks are busy."""
-        self.waits_for_agent = False
-        self.caller_deadline_s = inf
+        self.waits_for_agent = waits_for_agent
+        self._caller_deadline_s = caller_deadline_s
         """When the caller gives up, whatever an operation's deadline is. It limits the wait for the agent."""
         self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
@@ -195,7 +197,7 @@ class Broadcaster:
         silence for an answer, and would be over before its message has left this node.
         """
         if self.waits_for_agent:
-            self.network.allow_slow_agent(min(deadline.at_s, self.caller_deadline_s))
+            self.network.allow_slow_agent(min(deadline.at_s, self._caller_deadline_s))
 
     def drive(
         self,

@@ -23,10 +23,11 @@ from polity_cli.core.client.leases import save_end
 from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.client.records import VoterListRecords
 from polity_cli.core.client.role_names import RoleNames
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import DEFAULT_OPTIONS, Session, SessionOptions
 from polity_cli.core.client.silent_voter import explain_missing_votes
 from polity_cli.core.client.stale_nodes import StaleNodes
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.places import Place
 from polity_cli.core.consensus.rollback import ROLLED_BACK, Source
 from polity_cli.core.consensus.voter_list import VoterList
@@ -66,12 +67,13 @@ class Client:
 
     `settings` may be replaced at any time. If `serf` is given, all sessions except those of a holder use that
     connection. Serial numbers are saved on `close`, and with `is_service` also periodically in a thread. If
-    `uses_ledger` is False, sessions never wait for the disk.
+    `uses_ledger` is False, sessions never wait for the disk. `dialer` replaces the default one.
 
     If the ledger is unreadable, sessions ask the other voters, and `warn` is called once.
     """
 
     dialer = Dialer()
+    """Opens the connections. Only tests replace this default, for all clients at once."""
 
     def __init__(
         self,
@@ -81,8 +83,11 @@ class Client:
         is_service: bool = False,
         uses_ledger: bool = True,
         warn: Callable[[str], None] = logger.warning,
+        dialer: Dialer | None = None,
     ) -> None:
         check_for_fork()
+        if dialer is not None:
+            self.dialer = dialer
         self.settings = settings
         self._given_serf = self._serf = serf
         self._is_service = is_service
@@ -186,6 +191,7 @@ class Client:
         *,
         watch: Watch = lambda event: None,
         holding: HolderTerms | None = None,
+        options: SessionOptions = DEFAULT_OPTIONS,
     ) -> Iterator[Session]:
         """Lend a session to this thread. Do not sleep for long in the block. Raises PolityError.
 
@@ -200,7 +206,7 @@ class Client:
             # Pooled connections are checked too, because the agent may have started after them.
             if holding is None and not self._is_disk_hung:
                 check_same_serf(connections.serf, connections.settings, connections.node)
-            session = self._make_session(connections, stop or Stop(), watch, holding)
+            session = self._make_session(connections, stop or Stop(), watch, holding, options)
             try:
                 yield session
             except PolityError as error:
@@ -309,7 +315,12 @@ class Client:
             connections.close()
 
     def _make_session(
-        self, connections: Connections, stop: Stop, watch: Watch, holding: HolderTerms | None
+        self,
+        connections: Connections,
+        stop: Stop,
+        watch: Watch,
+        holding: HolderTerms | None,
+        options: SessionOptions,
     ) -> Session:
         ledger = self._open_ledger(connections)
         if monotonic() >= self._refreshed_s + _CACHE_S:
@@ -319,12 +330,17 @@ class Client:
             self._refreshed_s = monotonic()
         node = connections.node
         counts = connections.file_of("counts")
+        keeps_to_own = options.keeps_to_own_cluster and ledger.read(
+            lambda own: own.me().polity != NO_POLITY, False
+        )
         voters = Broadcaster(
             connections.network,
             watch=watch,
             stop=stop,
             remembered=self._serials,
-            ignores_other_clusters=holding is not None,
+            ignores_other_clusters=holding is not None or keeps_to_own,
+            waits_for_agent=options.waits_for_agent,
+            caller_deadline_s=options.caller_deadline_s,
             stale_nodes=StaleNodes(node, connections.ask_question),
             base_pace=holding.pace if holding else None,
             on_outcome=partial(outcomes.report, counts) if os.path.exists(counts) else None,
@@ -343,7 +359,7 @@ class Client:
         # A holder keeps the spelling under which it has won.
         spellings = {holding.role: holding.role} if holding and holding.role else self._spellings
         names = RoleNames(voters, records, ledger, node, spellings)
-        return Session(connections, voters, ledger, records, names)
+        return Session(connections, voters, ledger, records, names, options)
 
     def _open_ledger(self, connections: Connections) -> LedgerReader:
         if self._is_disk_hung:
@@ -415,9 +431,11 @@ class Client:
 
 
 @contextmanager
-def open_session(settings: Settings, limit_s: float = SERF_LIMIT_S) -> Iterator[Session]:
+def open_session(
+    settings: Settings, limit_s: float = SERF_LIMIT_S, *, options: SessionOptions = DEFAULT_OPTIONS
+) -> Iterator[Session]:
     """Open a session on a new client, for a command that needs only one session."""
-    with Client(settings) as client, client.session(limit_s=limit_s) as session:
+    with Client(settings) as client, client.session(limit_s=limit_s, options=options) as session:
         yield session
 
 

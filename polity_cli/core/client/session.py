@@ -8,6 +8,8 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
+from math import inf
+from typing import NamedTuple
 
 from polity_cli.core.client import addresses, queries
 from polity_cli.core.client.broadcast import Broadcaster
@@ -24,7 +26,7 @@ from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus.drain_marks import is_reserved
 from polity_cli.core.consensus.history import HistoryEntry
-from polity_cli.core.consensus.messages import NO_POLITY, Register
+from polity_cli.core.consensus.messages import Register
 from polity_cli.core.consensus.names import known_as
 from polity_cli.core.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.core.consensus.rollback import NO_CHECK, RollbackDetector
@@ -58,11 +60,36 @@ TENURES = 20
 """The default length of a role's log."""
 
 
+class SessionOptions(NamedTuple):
+    """How a session behaves from the moment it is opened. Only a `with` block can deviate from this."""
+
+    waits_for_agent: bool = False
+    """Whether requests in a large cluster wait for a slow agent (`transport/slow_agent.py`).
+
+    Set this only where a delay of some seconds neither endangers a lease nor prolongs a service's outage.
+    """
+    caller_deadline_s: float = inf
+    """When the caller gives up, by `monotonic`. No request waits for a slow agent beyond that time."""
+    reads_start_times: bool = False
+    """Whether a note on a role's holder is worth another query, because a person will read it."""
+    needs_reasons: bool = False
+    """Whether to ask the voters for a holder's reason that is not in this node's ledger."""
+    suppresses_hook_checks: bool = False
+    """Whether to stop hooks from checking the voter list, because the session is about to change it."""
+    keeps_to_own_cluster: bool = False
+    """Whether to ignore voters of other polity clusters, provided that this node belongs to one."""
+
+
+DEFAULT_OPTIONS = SessionOptions()
+
+
 class _SessionAddressing(Addressing):
     """Gives the transport a session's voter list, and the serial numbers that reveal a restored ledger."""
 
-    def __init__(self, records: VoterListRecords, rollbacks: RollbackDetector) -> None:
-        self.suppresses_hook_checks = False
+    def __init__(
+        self, records: VoterListRecords, rollbacks: RollbackDetector, options: SessionOptions
+    ) -> None:
+        self._options = options
         self._records = records
         self._rollbacks = rollbacks
 
@@ -80,7 +107,7 @@ class _SessionAddressing(Addressing):
 
     def serial_entries(self) -> list[bytes]:
         entries = self._rollbacks.serial_entries()
-        return [NO_CHECK, *entries] if self.suppresses_hook_checks else entries
+        return [NO_CHECK, *entries] if self._options.suppresses_hook_checks else entries
 
 
 class Session:
@@ -97,11 +124,6 @@ class Session:
     `client/` and `operations/`.
     """
 
-    reads_start_times = False
-    """Whether a note on a role's holder is worth another query, because a person will read it."""
-    needs_reasons = False
-    """Whether to ask the voters for a holder's reason that is not in this node's ledger."""
-
     def __init__(
         self,
         connections: Connections,
@@ -109,7 +131,9 @@ class Session:
         ledger: LedgerReader,
         records: VoterListRecords,
         names: RoleNames,
+        options: SessionOptions,
     ) -> None:
+        self._options = options
         self.connections = connections
         self.serf = connections.serf
         self.namespace = connections.settings.namespace
@@ -124,7 +148,12 @@ class Session:
         self._changes_work_locks = False
         self._ignores_leave = False
         self._network = connections.network
-        self._addressing = self._network.addressing = _SessionAddressing(records, voters.rollbacks)
+        self._network.addressing = _SessionAddressing(records, voters.rollbacks, options)
+
+    @property
+    def options(self) -> SessionOptions:
+        """The options with which the session was opened."""
+        return self._options
 
     @property
     def ledger(self) -> Ledger | None:
@@ -135,18 +164,6 @@ class Session:
     def has_agent(self) -> bool:
         """Whether messages go through this node's `polity agent`."""
         return self._network.has_agent
-
-    @property
-    def waits_for_agent(self) -> bool:
-        """Whether requests in a large cluster wait for a slow agent (`transport/slow_agent.py`).
-
-        Set this only where a delay of some seconds neither endangers a lease nor prolongs a service's outage.
-        """
-        return self.voters.waits_for_agent
-
-    @waits_for_agent.setter
-    def waits_for_agent(self, waits: bool) -> None:
-        self.voters.waits_for_agent = waits
 
     @property
     def answer_s(self) -> float:
@@ -204,10 +221,6 @@ class Session:
         """Yield the answers of these nodes' agents as they arrive (`transport/questions.py`)."""
         return self.connections.ask_question(nodes, topic, body, deadline)
 
-    def ignore_ledger(self) -> None:
-        """Ask the other voters in place of this node's ledger, which is out of date."""
-        self.ledger_reader = LedgerReader(None, self.ledger_reader.fault)
-
     def agent_files(self) -> RunFiles:
         """Return access to run files through the agent, for users who cannot write the state directory."""
         return RunFiles(self.connections.agent)
@@ -217,24 +230,9 @@ class Session:
         return self.connections.file_of(kind)
 
     def has_own_voter(self, deadline: Deadline) -> bool:
-        """Return whether the local agent is a voter. If so, queue queries are sent only to it."""
-        self._network.listed_voters = {voter.node for voter in self.voter_list(deadline=deadline).voters}
-        has_voter = self.has_agent and self.node in self._network.listed_voters
-        self._network.own_voter = self.node if has_voter else ""
-        return has_voter
-
-    def avoid_serf(self) -> None:
-        """Disable the Serf fallback while the agent is available, because Serf queries load every node."""
-        self._network.avoids_serf = True
-
-    def suppress_hook_checks(self) -> None:
-        """Stop hooks from checking the voter list during this session, which is about to change it."""
-        self._addressing.suppresses_hook_checks = True
-
-    def keep_to_own_polity(self) -> None:
-        """Ignore voters of other polity clusters, provided that this node belongs to one."""
-        cluster_id = self.ledger_reader.read(lambda ledger: ledger.me().polity, NO_POLITY)
-        self.voters.ignores_other_clusters = cluster_id != NO_POLITY
+        """Return whether the local agent is a voter."""
+        voters = self.voter_list(deadline=deadline).voters
+        return self.has_agent and any(voter.node == self.node for voter in voters)
 
     @contextmanager
     def ignoring_other_clusters(self) -> Iterator[None]:

@@ -107,14 +107,15 @@ def take_inventory(session: Session, *, deadline: Deadline) -> Inventory | None:
         )
     if me.polity == NO_POLITY:
         return _unfinished_inventory(session)
-    session.keep_to_own_polity()
-    pages = roll_call(session, deadline.within(_ROLL_CALL_S))
+    with session.ignoring_other_clusters():
+        pages = roll_call(session, deadline.within(_ROLL_CALL_S))
+        voter_list = session.voter_list(deadline=deadline)
+        present = {page.voter for name, page in pages.items() if voter_list.node_of(page.voter) == name}
+        has_quorum = voter_list.polity == me.polity and voter_list.is_quorum(frozenset(present))
+        roles = _roles(session, deadline, ask=has_quorum)
     same = tuple(sorted(name for name, page in pages.items() if page.polity == me.polity))
     others = tuple(sorted(n for n, page in pages.items() if page.polity not in (me.polity, NO_POLITY)))
-    voter_list = session.voter_list(deadline=deadline)
-    present = {page.voter for name, page in pages.items() if voter_list.node_of(page.voter) == name}
-    has_quorum = voter_list.polity == me.polity and voter_list.is_quorum(frozenset(present))
-    return Inventory(me.polity, me.epoch, _roles(session, deadline, ask=has_quorum), same, others)
+    return Inventory(me.polity, me.epoch, roles, same, others)
 
 
 def _unfinished_inventory(session: Session) -> Inventory | None:

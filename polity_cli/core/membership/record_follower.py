@@ -8,9 +8,11 @@ is one too. At other times a non-voter sends nothing.
 
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
+from polity_cli.core.operations.direct_reads import avoiding_serf
 from polity_cli.core.operations.voter_list import fetch_voter_list
 from polity_cli.errors import PolityError, TwoPolities
 from polity_cli.system.clock import Deadline, backoff_s, uniform
@@ -69,7 +71,7 @@ class RecordFollower:
             return
         self._is_due.clear()
         with self._client.session(self._stop) as session:
-            if not may_query or not any(node.is_live_voter for node in session.members()):
-                session.avoid_serf()
-            fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
+            uses_serf = may_query and any(node.is_live_voter for node in session.members())
+            with nullcontext() if uses_serf else avoiding_serf(session):
+                fetch_voter_list(session, Deadline(DEFAULT_TIMEOUT_S))
         self._on_learned()

@@ -18,9 +18,15 @@ def is_patient(session: Session) -> bool:
     return session.voters.is_patient
 
 
-def limit_patience(session: Session, deadline_s: float) -> None:
-    """Wait for a slow agent as if no request had a later deadline than this, by `monotonic`."""
-    session.voters.caller_deadline_s = deadline_s
+@contextmanager
+def not_waiting_for_agent(session: Session) -> Iterator[None]:
+    """Suspend `SessionOptions.waits_for_agent` within this context."""
+    before = session.voters.waits_for_agent
+    session.voters.waits_for_agent = False
+    try:
+        yield
+    finally:
+        session.voters.waits_for_agent = before
 
 
 def is_agent_hung(session: Session) -> bool:
@@ -38,7 +44,7 @@ def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | N
 
 @contextmanager
 def avoiding_serf(session: Session) -> Iterator[None]:
-    """Apply `Session.avoid_serf` only within this context."""
+    """Within this context, send no Serf query while the agent is available, because each loads every node."""
     network = session.connections.network
     before = network.avoids_serf
     network.avoids_serf = True

@@ -72,10 +72,10 @@ def _find_entry(session: Session, role: str, tenure: Tenure | None) -> tuple[His
         held = tenure or session.ledger_reader.read(lambda ledger: tenure_in(ledger, role), VACANT)
         entry = None
         if not (held.is_vacant or held.is_paused) and (tenure or held.holder == session.node):
-            if session.reads_start_times and (entry := _ask_for_start_time(session, role, held)):
+            if session.options.reads_start_times and (entry := _ask_for_start_time(session, role, held)):
                 return entry, True
             entry = session.ledger_reader.read(lambda ledger: _entry_in_ledger(ledger, role, held), None)
-        if entry is None and session.needs_reasons:
+        if entry is None and session.options.needs_reasons:
             entry = _ask_quorum(session, role, tenure)
         return entry, False
     return None, False

@@ -6,6 +6,7 @@ Without a readable ledger, the functions return empty results (see `LedgerReader
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.client.local import (
     current_roles,
     entered_record,
@@ -111,9 +112,9 @@ def note_on_case(session: Session, role: str, won: Tenure) -> str:
 
 @contextmanager
 def ignoring_ledger(session: Session) -> Iterator[None]:
-    """Apply `Session.ignore_ledger` only within this context, for callers that need the ledger later."""
+    """Within this context, ask the other voters in place of this node's ledger, which is out of date."""
     reader = session.ledger_reader
-    session.ignore_ledger()
+    session.ledger_reader = LedgerReader(None, reader.fault)
     try:
         yield
     finally:

@@ -8,6 +8,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.places import Place, RoleQueue, UnfitNote, key_of, unfit_queue
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.operations.direct_reads import is_patient
 from polity_cli.core.transport.port import Node
 from polity_cli.core.voter import active_names
@@ -27,8 +28,9 @@ def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | 
     if queue := _read_as_voter(session, lambda ledger: ledger.queue(role), deadline):
         return queue
     voter_list = session.voter_list(deadline=deadline)
-    sends = 2 if session.has_own_voter(deadline) else 1  # the second one goes to all voters
-    _start_read(session, deadline)
+    asks_own_voter = session.has_own_voter(deadline)
+    sends = 2 if asks_own_voter else 1  # the second one goes to all voters
+    _start_read(session, voter_list, deadline, asks_own_voter=asks_own_voter)
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, sends)):
         if isinstance(reply, m.Queue) and voter_list.node_of(reply.voter) == node:
@@ -41,7 +43,7 @@ def excerpt_of(
 ) -> tuple[RoleQueue, int] | None:
     """Ask all voters for `RoleQueue.excerpt`. Returns None if none of them answers. Raises SerfError."""
     voter_list = session.voter_list(deadline=deadline)
-    _start_read(session, deadline)
+    _start_read(session, voter_list, deadline)
     query = m.AskExcerpt(session.voters.rng.id(), voter_list.polity, role, place)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
         if isinstance(reply, m.Excerpt) and voter_list.node_of(reply.voter) == node:
@@ -54,8 +56,7 @@ def places_by_voter(
 ) -> Iterator[tuple[bytes, tuple[Place, ...]]]:
     """Ask all voters for the queue of a role, and yield each voter with its places. Raises SerfError."""
     voter_list = session.voter_list(deadline=deadline)
-    session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
-    _start_read(session, deadline)
+    _start_read(session, voter_list, deadline)
     silent = set(session.voters.alive(voter_list.voters))
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     for node, reply in session.voters.answers(query, deadline, partial(_should_give_up, session, 1)):
@@ -66,9 +67,27 @@ def places_by_voter(
                 return
 
 
-def _start_read(session: Session, deadline: Deadline) -> None:
-    """Start an operation that waits for slow voters, and so may also wait for a slow agent."""
+def _start(
+    session: Session, voter_list: VoterList, deadline: Deadline, *, asks_own_voter: bool = False
+) -> None:
+    """Start an operation on a queue. With `asks_own_voter`, its first query goes only to this node's voter.
+
+    A process whose ledger does not show the queues polls them, so it is spared the list of Serf's members.
+    """
+    is_polling = asks_own_voter or not has_voting_ledger(session, deadline)
     session.voters.start()
+    network = session.connections.network
+    if asks_own_voter:
+        network.own_voter = session.node
+    if is_polling:
+        network.listed_voters = {voter.node for voter in voter_list.voters}
+
+
+def _start_read(
+    session: Session, voter_list: VoterList, deadline: Deadline, *, asks_own_voter: bool = False
+) -> None:
+    """Start an operation that waits for slow voters, and so may also wait for a slow agent."""
+    _start(session, voter_list, deadline, asks_own_voter=asks_own_voter)
     if is_patient(session):
         session.voters.allow_slow_agent(deadline)
 
@@ -90,8 +109,7 @@ def is_queued(session: Session, role: str, node: str, deadline: Deadline) -> boo
     own = next((entry.voter for entry in voter_list.voters if entry.node == node), None)
     if own is None:
         return None
-    session.connections.network.own_voter = ""  # otherwise the query would go only to that voter
-    session.voters.start()
+    _start(session, voter_list, deadline)
     query = m.AskQueue(session.voters.rng.id(), voter_list.polity, role)
     answered = set()
     for sender, reply in session.voters.answers(query, deadline, lambda asks: asks >= 1):

@@ -131,9 +131,10 @@ class DirectNetwork:
     """Implements `Network` with this node's agent and with Serf queries. Not thread-safe.
 
     `wait_limit_s` is how long the agent may be silent, unless this process asks as a holder.
-    `own_voter` is this node's name if its voter is known to be on the voter list, and so knows the queues.
-    `listed_voters` are the nodes on the voter list, if known. A request about a queue then needs no list of
-    Serf's members.
+
+    Two attributes route the requests about a queue, and last only until the next operation starts.
+    `own_voter` is this node's name if its voter is to be asked first. `listed_voters` are the nodes on the
+    voter list, if known; such a request then needs no list of Serf's members.
     """
 
     def __init__(
@@ -181,7 +182,6 @@ class DirectNetwork:
         """
         self._link.close_if_broken()
         self._by_serf.is_for_holder = bool(voters)
-        self.own_voter = ""
         self.undecodable = 0
         self.avoids_serf = False
         self._delays = AgentDelays()
@@ -369,6 +369,8 @@ class DirectNetwork:
         self._requests.clear()
         self.was_throttled = self.has_queried = False
         self._deadline_s = -inf
+        self.own_voter = ""
+        self.listed_voters = set()
         self._by_serf.forget()
 
     def _ask_by_serf(self, message: Query, again: bool, only: Collection[str] = ()) -> None:

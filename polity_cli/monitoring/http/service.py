@@ -6,6 +6,7 @@ import threading
 from contextlib import suppress
 
 from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import Dialer
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.messages import Announce
@@ -38,7 +39,7 @@ class HttpService:
     The state of the routes belongs to the event loop of `run`, and no other thread writes it.
     """
 
-    def __init__(self, settings: Settings, report_store: ReportStore) -> None:
+    def __init__(self, settings: Settings, report_store: ReportStore, dialer: Dialer | None = None) -> None:
         assert settings.http is not None
         self._namespace = settings.namespace
         self._state_dir = settings.state_dir
@@ -48,14 +49,14 @@ class HttpService:
         self._has_ledger = asyncio.Event()
         self.is_answering = threading.Event()
         self._stopping = Stop()
-        self._client = Client(settings, is_service=True, uses_ledger=False)
+        self._client = Client(settings, is_service=True, uses_ledger=False, dialer=dialer)
         self._view = LedgerView(self._loop)
         self._reader = RoleReader(Quorum(self._client, self._view, self._stopping), self._view)
         self._unknown = UnknownNames(Quorum(self._client, self._view, self._stopping))
         self._roles = RoleRoute(self._reader, self._unknown, self._view)
         self._health = Health(report_store)
         disks = QuorumDisks(self._client, self._stopping)
-        routes = web.routes(settings, self._durations) | {
+        routes = web.routes(settings, self._durations, dialer) | {
             "/role/": self._roles.answer,
             "/health": self._health.answer,
             "/ready": ReadyRoute(self._reader, disks, self._roles.started).answer,

@@ -3,7 +3,8 @@
 from contextlib import suppress
 from pathlib import Path
 
-from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import Dialer, connect_to_serf
 from polity_cli.core.client.local import node_name
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.port import ANSWER_S
@@ -30,12 +31,12 @@ _HEADERS = (
 )
 
 
-def routes(settings: Settings, durations: Durations) -> dict[str, Route]:
+def routes(settings: Settings, durations: Durations, dialer: Dialer | None = None) -> dict[str, Route]:
     """Return the routes by path."""
     # Every agent imports this module, but only an agent that serves HTTP should load prometheus_client.
     from polity_cli.monitoring.http.metrics import Metrics  # noqa: PLC0415
 
-    status = Status(settings)
+    status = Status(settings, client=Client(settings, dialer=dialer))
     metrics = Metrics(settings, durations)
     worker = Worker("http-status")  # one for all routes, because their objects are not thread-safe
 

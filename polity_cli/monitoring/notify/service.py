@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import Dialer
 from polity_cli.core.client.local import stored_voter_list
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.paths import file_of
@@ -66,7 +67,14 @@ class NotifyService:
     `votes` returns whether this node is currently a voter. A non-voter neither polls nor sends.
     """
 
-    def __init__(self, settings: Settings, node: str, votes: Callable[[], bool], stop: Stop) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        node: str,
+        votes: Callable[[], bool],
+        stop: Stop,
+        dialer: Dialer | None = None,
+    ) -> None:
         assert settings.notify is not None
         self._settings = settings.notify
         self._node = node
@@ -78,8 +86,8 @@ class NotifyService:
         self._reading_list: Future[None] | None = None
         self._reserve = peers.Reserve()
         self._is_in_reserve = False
-        self._client = Client(settings, uses_ledger=False)
-        self._status_reader = StatusReader(settings, node, stop)
+        self._client = Client(settings, uses_ledger=False, dialer=dialer)
+        self._status_reader = StatusReader(settings, node, stop, dialer)
         self._channel = Channel(self._settings, node, stop)
         self._notifier = Notifier(node, self._settings.warn_after_s, boot_id())
         self._down_nodes: Sequence[str] = ()

@@ -4,6 +4,8 @@ from collections.abc import Iterable
 from concurrent.futures import Future
 from math import inf
 
+from polity_cli.core.client.client import Client
+from polity_cli.core.client.connect import Dialer
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.slot import NO_SLOT
 from polity_cli.core.consensus.uses import Kind
@@ -30,10 +32,10 @@ _SERF_QUERY_PAUSE_S = 10.0
 class StatusReader:
     """Reads the status in the background, and turns each result or failure into a snapshot."""
 
-    def __init__(self, settings: Settings, node: str, stop: Stop) -> None:
+    def __init__(self, settings: Settings, node: str, stop: Stop, dialer: Dialer | None = None) -> None:
         self._node = node
         self._stop = stop
-        self._status = Status(settings, is_constant=True)
+        self._status = Status(settings, is_constant=True, client=Client(settings, dialer=dialer))
         self._view: StatusView | None = None
         self._reading: Future[StatusSnapshot | None] | None = None
         self._began_s = -inf

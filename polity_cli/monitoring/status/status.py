@@ -6,11 +6,12 @@ on how many browsers have the page open.
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from typing import Any, NamedTuple
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.explain import recall_command
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.active_roles import RECENT_ROLES
 from polity_cli.core.consensus.tenure import Tenure
@@ -136,10 +137,10 @@ class Status:
         error: PolityError | None = None
         voters: VoterListStatus | None = None
         work: Work | None = None
+        options = SessionOptions(waits_for_agent=self._is_once)  # a scrape has no time to spare
         try:
-            with self._client.session(limit_s=_SERF_TIMEOUT_S) as session:
+            with self._client.session(limit_s=_SERF_TIMEOUT_S, options=options) as session:
                 self._node = session.node
-                session.waits_for_agent = self._is_once  # a scrape has no time to spare
                 try:
                     voters = answering_voters(session, deadline=Deadline(_VOTERS_TIMEOUT_S))
                 except TwoPolities as failure:  # this node's own cluster may still report its roles
@@ -195,9 +196,9 @@ class Status:
             raise
         self._confirmed_at = int(time())
         self._survey.ask_nodes(session)
-        if voters and any(row.node == session.node and not row.answers for row in voters.voters):
-            session.ignore_ledger()
-        self._update_roles(session, tenures, has_quorum=True)
+        is_silent = voters and any(row.node == session.node and not row.answers for row in voters.voters)
+        with own_voter.ignoring_ledger(session) if is_silent else nullcontext():
+            self._update_roles(session, tenures, has_quorum=True)
 
     def _reporters_without_quorum(self, session: Session) -> list[str] | None:
         """Return the nodes to ask for reports, or None for all.

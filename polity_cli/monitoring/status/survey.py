@@ -3,6 +3,7 @@
 import os
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
+from contextlib import nullcontext
 from typing import NamedTuple
 
 from polity_cli.core.client.explain import gone_word
@@ -11,6 +12,7 @@ from polity_cli.core.consensus.drain_marks import mark_of, roles_in
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations.own_voter import ignoring_ledger
 from polity_cli.core.operations.reports import NOW_S, cluster_time, read_reports
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.wire.report import NodeReport
@@ -94,8 +96,13 @@ class StatusSurvey:
 
         Without `may_ask`, only this node's ledger is read.
         """
-        if may_ask and self._is_ledger_misleading(session):
-            session.ignore_ledger()
+        is_misleading = may_ask and self._is_ledger_misleading(session)
+        with ignoring_ledger(session) if is_misleading else nullcontext():
+            return self._read_facts(session, listed, may_ask=may_ask)
+
+    def _read_facts(
+        self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool
+    ) -> list[RoleFacts]:
         view = self._view = self._read_view(session, listed, may_ask=may_ask)
         roles = _SortedRegisters.of(view)
         self._read_logs(session, roles, may_ask=may_ask)

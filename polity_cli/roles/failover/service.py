@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from io import FileIO
 
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.core.client.connect import Dialer, connect_to_serf
 from polity_cli.core.client.local import node_name
 from polity_cli.core.config.paths import file_of, unwritable
 from polity_cli.core.config.settings import Settings
@@ -60,8 +60,10 @@ class FailoverService:
     while, so its member list can be trusted at once.
     """
 
-    def __init__(self, settings: Settings, stop: Stop, *, is_settled: bool = False) -> None:
-        self._client = Client(settings, is_service=True)
+    def __init__(
+        self, settings: Settings, stop: Stop, *, is_settled: bool = False, dialer: Dialer | None = None
+    ) -> None:
+        self._client = Client(settings, is_service=True, dialer=dialer)
         self._stop = stop
         self._manager = FailoverManager(self._client, stop, is_settled)
         self._lock: FileIO | None = None

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.hidden_file import note_hidden_file
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
@@ -31,9 +31,11 @@ class Frontend:
         """Whether a stop signal arrived while the run was releasing the role."""
         return False
 
-    def session(self, client: Client, timeout_s: float) -> AbstractContextManager[Session]:
+    def session(
+        self, client: Client, timeout_s: float, options: SessionOptions
+    ) -> AbstractContextManager[Session]:
         """Borrow the session for one attempt to acquire the role."""
-        return client.session(self.stop, timeout_s)
+        return client.session(self.stop, timeout_s, options=options)
 
     @contextmanager
     def releasing_role(self, held: HeldRole) -> Iterator[Stop]:

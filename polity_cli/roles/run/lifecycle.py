@@ -23,12 +23,13 @@ Terminals and signals are handled by `Frontend` and `RunWork`, not here.
 
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
+from math import inf
 
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.client.silent_voter import slow_agent_cause
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.operations.direct_reads import limit_patience
+from polity_cli.core.operations.direct_reads import not_waiting_for_agent
 from polity_cli.core.operations.rescue_wait import RescueWatch, recognising_rescues
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import PolityError
@@ -57,9 +58,6 @@ def attempt_steps(attempt: Attempt) -> Confirmed | None:
     if run.progress.stage is not None:  # an earlier attempt has won the role, and then failed
         won = resume(attempt, run.progress.stage)
     else:
-        session.waits_for_agent = not run.spec.is_service
-        if run.spec.is_block:  # its caller does not wait for a request that is under way
-            limit_patience(session, run.waiter.limit.deadline_s)
         seat = run.chooser.choose(session, settings, run.progress)
         if seat is None:
             return None
@@ -68,9 +66,19 @@ def attempt_steps(attempt: Attempt) -> Confirmed | None:
         won = win(attempt, locked)  # step 2
     if won is None:
         return None
-    permitted = won if isinstance(won, Permitted) else check_permitted(attempt, won)
-    free = wait_for_earlier_work(attempt, permitted)  # step 3
-    return confirm(attempt, free)  # step 4
+    with not_waiting_for_agent(session):  # other runs take over if the first lease is late
+        permitted = won if isinstance(won, Permitted) else check_permitted(attempt, won)
+        free = wait_for_earlier_work(attempt, permitted)  # step 3
+        return confirm(attempt, free)  # step 4
+
+
+def _attempt_options(run: RunParts) -> SessionOptions:
+    """Return the options of the session for the run's next attempt."""
+    return SessionOptions(
+        waits_for_agent=not run.spec.is_service and run.progress.stage is None,
+        # The caller of a block does not wait for a request that is under way.
+        caller_deadline_s=run.waiter.limit.deadline_s if run.spec.is_block else inf,
+    )
 
 
 class Run:
@@ -224,9 +232,10 @@ class Run:
             self._settings.reload(has_worked=bool(self.node))
         settings = run.client.settings
         with (
-            run.frontend.session(run.client, self.spec.timeout_s) as session,
+            run.frontend.session(run.client, self.spec.timeout_s, _attempt_options(run)) as session,
             recognising_rescues(session, was_waiting=run.waiter.why is not None),
             run.rescues.observing(session),
+            run.waiter.attempt_scope,
             ExitStack() as gate,
         ):
             self.node = session.node

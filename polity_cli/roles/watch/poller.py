@@ -20,7 +20,7 @@ from typing import NamedTuple
 from polity_cli.core.client.addresses import Contact
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.follow import Follower
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.consensus.drain_marks import is_reserved
 from polity_cli.core.consensus.history import HistoryEntry
@@ -262,8 +262,7 @@ def ask_quorum(
     A watcher passes the same `all_roles` each time, and may then not get the roles that have not changed.
     """
     all_roles = all_roles or AllRoles()
-    with client.session(stop) as session:
-        session.keep_to_own_polity()
+    with client.session(stop, options=SessionOptions(keeps_to_own_cluster=True)) as session:
         yield from _read_roles(session, all_roles, roles, last_term)
     if roles is None:
         all_roles.mark_saved()  # the caller has saved each reading before it asked for the next

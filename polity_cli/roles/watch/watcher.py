@@ -138,13 +138,14 @@ def run_watcher(
     lines: LineSink | None = None,
     wake_up: WakeUp | None = None,
     subscribes: bool = False,
+    dialer: Dialer | None = None,
 ) -> Exception | None:
     """Run a watcher until it fails or `stop` is set. Returns its `failure`; raises as `Watcher` does.
 
     If the watcher `subscribes`, it receives announcements from Serf and the agent. A caller that has the
     events already passes them to `wake_up`.
     """
-    client = Client(settings, is_service=True)
+    client = Client(settings, is_service=True, dialer=dialer)
     ask = partial(ask_quorum, client, stop, all_roles=AllRoles())
     follower = client.follow(node, [ANY_ROLE], stop) if subscribes else None
     wake_up = wake_up or WakeUp(follower)
@@ -174,8 +175,9 @@ class AgentWatcher(threading.Thread):
     The agent passes its events to `wake_up`.
     """
 
-    def __init__(self, settings: Settings, stop: Stop) -> None:
+    def __init__(self, settings: Settings, stop: Stop, dialer: Dialer | None = None) -> None:
         super().__init__(name="watcher", daemon=True)
+        self._dialer = dialer
         self.wake_up = WakeUp()
         self._settings = settings
         self._stop_requested = stop
@@ -189,7 +191,15 @@ class AgentWatcher(threading.Thread):
                 with connect_to_serf(settings) as serf:
                     node = node_name(serf)
                 state = file_of(settings.state_dir, settings.namespace, node, "watch")
-                failure = run_watcher(settings, plan, node=node, state=state, stop=stop, wake_up=self.wake_up)
+                failure = run_watcher(
+                    settings,
+                    plan,
+                    node=node,
+                    state=state,
+                    stop=stop,
+                    wake_up=self.wake_up,
+                    dialer=self._dialer,
+                )
                 if failure is not None and not stop.is_set():
                     logger.error("the watcher failed and is restarted: %s", failure)
             except PolityError as error:

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli import Polity
+from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.client.vacancy_probe import VacancyProbe
 from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus import messages as m
@@ -46,7 +47,7 @@ def session_as(cluster, kind):
     """Return a session on n1. A spare's ledger knows announcements, but cannot be used for a proposal."""
     session = cluster.session("n1")
     if kind == "other user":
-        session.ignore_ledger()
+        session.ledger_reader = LedgerReader(None)
     elif kind == "spare":
         session._local_register = lambda *_: None
     return session

@@ -5,6 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.core.client.leases import Leases
+from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.operation import Verdict
@@ -103,7 +104,7 @@ def test_a_lease_that_an_earlier_voter_list_granted_protects_the_holder(group, m
 def test_a_user_who_cannot_read_the_ledger_takes_over_through_the_agent(group, monkeypatch):
     monkeypatch.setattr(Session, "has_agent", True)
     session = group.session("n2")
-    session.ignore_ledger()
+    session.ledger_reader = LedgerReader(None)
     group.kill("n1")
     outcome = elect_role(session, "report", deadline=Deadline(30), takes_over=True, checks_eligibility=False)
     assert outcome.verdict is Verdict.WON

@@ -5,6 +5,7 @@
 
 import pytest
 
+from polity_cli.core.client.ledger_reader import LedgerReader
 from polity_cli.core.operations import group_start
 from polity_cli.system.clock import Deadline
 
@@ -18,7 +19,7 @@ def test_a_command_without_a_ledger_keeps_its_agents_list_unless_that_may_be_sta
     members = [node._replace(votes=True, auto=label) for node in cluster.members()]
     members[-1] = members[-1]._replace(auto="new", expects=6)
     session = cluster.session("n4")
-    session.ignore_ledger()
+    session.ledger_reader = LedgerReader(None)
     monkeypatch.setattr(session.voters.network, "members", lambda: members)
     monkeypatch.setattr(group_start, "_local_list", lambda *_: cluster.record)
     assert group_start.wait_for_group_start(session, Deadline(10), Deadline(15))

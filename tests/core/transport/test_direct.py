@@ -89,6 +89,16 @@ def test_a_non_urgent_request_sends_no_serf_query(network, serf):
     assert serf.asked == []
 
 
+def test_only_one_operation_asks_the_own_voter_first(network, link):
+    query = m.AskQueue(READ.attempt, READ.polity, "job")
+    network.own_voter, network.listed_voters = "n1", {"n1", "n2"}
+    network.ask(query, again=False)
+    network.forget()
+    assert not network.listed_voters
+    network.ask(query, again=False)
+    assert link.asked == [(query, ["n1"]), (query, [])]
+
+
 def test_no_serf_query_is_sent_after_the_operation_has_ended(network, serf):
     network.ask(READ, again=False)
     network.forget()

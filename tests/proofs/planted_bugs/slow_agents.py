@@ -203,7 +203,8 @@ def a_slow_agent_always_gets_another_second(patch):
 
 @bug(SlowAgents("SA11", scenarios.a_block_has_little_time))
 def a_block_waits_for_its_agent_beyond_its_time_limit(patch):
-    patch.setattr(lifecycle, "limit_patience", lambda *_: None)
+    shipped = lifecycle._attempt_options
+    patch.setattr(lifecycle, "_attempt_options", lambda run: shipped(run)._replace(caller_deadline_s=inf))
 
 
 @bug(SlowAgents("SA12", scenarios.the_time_runs_out_behind_a_late_agent))

@@ -21,6 +21,7 @@ from typing import NamedTuple
 import pytest
 
 from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.core.consensus.messages import AskEnd
 from polity_cli.core.election.request import ElectionRequest
@@ -175,8 +176,9 @@ class _Fleet(SessionCluster):
     def _elect(self, node):
         """Return the exit code of `polity elect ROLE --take-over`."""
         try:
-            with self.client(node).session(ProcessStop()) as session:
-                session.waits_for_agent = True
+            with self.client(node).session(
+                ProcessStop(), options=SessionOptions(waits_for_agent=True)
+            ) as session:
                 deadline = Deadline(TAKE_OVER_TIMEOUT_S)
                 result = run_election(session, ElectionRequest(ROLE), deadline, TakeOver(session))
         except PolityError as error:

@@ -29,6 +29,7 @@ import pytest
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.local import entered_record
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.operation import Verdict
@@ -203,8 +204,7 @@ class _Group(SessionCluster):
     def start(self, node, program, delay_s=0.0):
         def work():
             current().sleep(delay_s)
-            session = self.session(node, ProcessStop())
-            session.keep_to_own_polity()
+            session = self.session(node, ProcessStop(), options=SessionOptions(keeps_to_own_cluster=True))
             program(session)
 
         process = Process(self, node, node, work)

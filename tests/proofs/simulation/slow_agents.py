@@ -26,6 +26,7 @@ import pytest
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connections import HolderTerms
+from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.client.silent_voter import explain_missing_votes
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.election import take_over
@@ -152,15 +153,15 @@ class Site(TakeOverRace):
     def become_another_user(self):
         self.patch.setattr(Client.dialer, "ledger", lambda *_, **__: GivenLedger(lambda: None))
 
-    def run(self, nodes, command, *, waits_for_agent=True):
+    def run(self, nodes, command, *, waits_for_agent=True, reads_start_times=False):
         """Run a function of a session on these nodes. Returns the results of those that do not time out."""
 
         def program(session):
-            session.waits_for_agent = waits_for_agent
             results.append(command(session))
 
         results, self.queries_s, self.started_s = [], [], self.cluster.now_s
-        self.run_together(*((node, self.rng.uniform(0, 0.05), program) for node in nodes))
+        options = SessionOptions(waits_for_agent=waits_for_agent, reads_start_times=reads_start_times)
+        self.run_together(*((node, self.rng.uniform(0, 0.05), program) for node in nodes), options=options)
         return results
 
     def check_queries(self, code, most):
@@ -234,13 +235,14 @@ def a_loser_describes_the_holder(make):
     def command(session):
         tenure = session.tenure_of(ROLE)
         site.queries_s.clear()
-        session.reads_start_times = True
         return holder_note(session, ROLE, tenure)
 
     site = make()
-    require("since" in site.run([SPARE], command)[0], "SA1: the start time is missing")
+    require(
+        "since" in site.run([SPARE], command, reads_start_times=True)[0], "SA1: the start time is missing"
+    )
     site.stall([SPARE], 9)
-    site.run([SPARE], command)
+    site.run([SPARE], command, reads_start_times=True)
     site.check_queries("SA1", 0)
 
 
@@ -308,8 +310,8 @@ def probes_have_a_long_timeout(make):
 
 def others_do_not_wait(make):
     def confirm(_):
-        session = site.cluster.session(HOLDER, ProcessStop(), holding=HolderTerms(HOLDER, site.voter_list, 1))
-        session.waits_for_agent = True
+        holding, options = HolderTerms(HOLDER, site.voter_list, 1), SessionOptions(waits_for_agent=True)
+        session = site.cluster.session(HOLDER, ProcessStop(), holding=holding, options=options)
         session.tenure_of(ROLE)
 
     site = make()

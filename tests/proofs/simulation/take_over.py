@@ -21,6 +21,7 @@ from functools import partial
 import pytest
 
 from polity_cli.core.client.client import Client
+from polity_cli.core.client.session import DEFAULT_OPTIONS
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import PAUSED
@@ -79,19 +80,19 @@ class TakeOverRace:
         self.operator_has_role = False
         self.evacuated = set()
 
-    def run_together(self, *programs):
+    def run_together(self, *programs, options=DEFAULT_OPTIONS):
         """Run each (node, delay, function of a session) in a process of its own, until all have ended."""
         processes = [
-            Process(self.cluster, program[0], program[0], partial(self._run, *program))
+            Process(self.cluster, program[0], program[0], partial(self._run, *program, options))
             for program in programs
         ]
         self.cluster.run(self.cluster.now_s + 300, done=lambda: all(process.is_over for process in processes))
         assert all(process.is_over for process in processes)
 
-    def _run(self, node, delay_s, program):
+    def _run(self, node, delay_s, program, options):
         current().sleep(delay_s)
         with suppress(NoQuorum, OutcomeUnknown, NotFit):
-            program(self.cluster.session(node, ProcessStop()))
+            program(self.cluster.session(node, ProcessStop(), options=options))
 
     def candidates(self, nodes):
         return [(node, self.rng.uniform(0, 2), self.elect) for node in nodes]

@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.direct_reads import not_waiting_for_agent
 from polity_cli.core.operations.own_voter import note_on_case
 from polity_cli.core.wire.report import Halt, Phase
 from polity_cli.errors import LostElection, NotFounded
@@ -42,7 +43,8 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
     if tenure is None:
         return None
     logger.debug("%s: won term %d, because a quorum accepted the request", spec.role, tenure.term)
-    return _begin_tenure(run, session, locked, tenure)
+    with not_waiting_for_agent(session):  # other runs take over if the first lease is late
+        return _begin_tenure(run, session, locked, tenure)
 
 
 def _halt_in_force(session: Session, halt: Halt | None, deadline: Deadline) -> Halt | None:
@@ -74,7 +76,6 @@ def resume(attempt: Attempt, stage: Won | Permitted) -> Won | Permitted | None:
 def _begin_tenure(run: RunParts, session: Session, locked: Locked, tenure: Tenure) -> Won:
     """Record a tenure that this run has won: in its progress, the report, the run file and the role's use."""
     progress = run.progress
-    session.waits_for_agent = False  # other runs take over if the first lease is late
     # If the name is stored in two Unicode forms, the election has chosen one.
     progress.seat = stored_spelling(session, locked.spec.role, holder=session.node)
     spec = locked.spec._replace(role=progress.seat)

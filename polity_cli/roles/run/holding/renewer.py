@@ -11,6 +11,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.direct_reads import avoiding_serf
 from polity_cli.core.operations.reports import alive_nodes
 from polity_cli.core.transport.port import GOSSIP_TICK_S
 from polity_cli.errors import NoQuorum, PolityError
@@ -116,11 +117,13 @@ class Renewer:
             held.session(limit_s, self._stopped) as session,
             held.admitted(session, bounds.grace_s / 3, wait_until_s - boottime_s()),
         ):
+            may_use_serf = True
             if self._has_lapsed():
                 self._check_cluster_id(session, limit_s)
-                self._limit_serf_queries(session)
+                may_use_serf = self._claim_serf_query(session)
             self._asked_s = boottime_s()
-            tenure = held.confirm(session, Deadline(limit_s))
+            with nullcontext() if may_use_serf else avoiding_serf(session):
+                tenure = held.confirm(session, Deadline(limit_s))
         self._confirmed_s = self._asked_s
         self._took_s = boottime_s() - self._asked_s
         self._next_query_s = -inf
@@ -138,8 +141,8 @@ class Renewer:
             tenure = other.tenure_of(self._held.spec.role, deadline=Deadline(limit_s))
         raise PolityReplaced(voter_list, tenure)
 
-    def _limit_serf_queries(self, session: Session) -> None:
-        """Rate-limit this role's Serf queries. Raises NoQuorum if no other transport is available.
+    def _claim_serf_query(self, session: Session) -> bool:
+        """Return whether the rate limit allows a Serf query. If not, raises NoQuorum without an agent.
 
         A partitioned node would otherwise queue its queries, and flood the cluster when it reconnects.
         """
@@ -148,10 +151,10 @@ class Renewer:
         alive = {entry.voter for entry in voter_list.voters if entry.node in nodes}
         if voter_list.is_quorum(alive) and boottime_s() >= self._next_query_s:
             self._next_query_s = boottime_s() + _LAPSED_QUERY_EVERY_S
-        elif session.has_agent:
-            session.avoid_serf()
-        else:
+            return True
+        if not session.has_agent:
             raise NoQuorum(f"cannot reach a quorum of voters; Serf shows {len(alive)} voters alive")
+        return False
 
     def _delay_after_answer_s(self) -> float:
         """Return the delay until the next query. It grows after a slow reply, to limit the load on Serf."""

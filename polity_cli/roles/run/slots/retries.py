@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.follow import Follower
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.shell import shell_word
@@ -407,11 +407,12 @@ class Attempts:
         """Borrow a session, and begin to follow the role. Use this within `_closing_follower`."""
         spec = self._spec
         with (
-            self._frontend.session(self._client, spec.timeout_s) as session,
+            self._frontend.session(
+                self._client, spec.timeout_s, SessionOptions(waits_for_agent=True)
+            ) as session,
             recognising_rescues(session, was_waiting=self._follower is not None),
             admitted(session, Caller.OTHER, spec.timeout_s),
         ):
-            session.waits_for_agent = True
             if self._follower is None:
                 self._role = session.name_of(spec.role, deadline=Deadline(spec.timeout_s))
                 self._follower = self._client.follow(session.node, [self._role], self._frontend.stop)

@@ -199,13 +199,16 @@ class Seats:
     def as_last_held(self) -> Seating:
         return Seating(self.spec.role, [Seat(seat.number, seat.role, seat.last_held) for seat in self.all])
 
+    @property
+    def is_agent_hung(self) -> bool:
+        """Whether the latest `check_agent` has found this node's voter hung."""
+        return self._is_agent_hung
+
     def update(self, session: Session, own: Place | None, timeout_s: float) -> None:
         """Read the hints again if that is cheap or due. `own` is the run's place. Raises PolityError.
 
         A read that may wait for a slow agent gets the run's `timeout_s`, as an election does.
         """
-        if self._is_agent_hung:
-            session.waits_for_agent = False
         if self.is_local or self.is_outdated or monotonic() >= self._read_at_s():
             limit_s = max(QUERY_TIMEOUT_S, timeout_s) if is_patient(session) else QUERY_TIMEOUT_S
             with ignoring_ledger(session) if self._is_agent_hung else nullcontext():

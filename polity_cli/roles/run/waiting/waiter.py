@@ -6,13 +6,14 @@ and the run is next. A non-waiting run does not join the queue, and gives up onc
 """
 
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import cache
 from math import inf
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.direct_reads import not_waiting_for_agent
 from polity_cli.core.operations.gate import Caller
 from polity_cli.core.transport.direct import AGENT_HUNG_S
 from polity_cli.errors import (
@@ -67,6 +68,8 @@ class Waiter:
     def __init__(self, spec: RunSpec, client: Client, frontend: Frontend) -> None:
         self.limit = WaitLimit(spec, frontend)
         self.messages = WaitMessages(frontend)
+        self.attempt_scope = ExitStack()
+        """Entered around each attempt. It ends the `not_waiting_for_agent` that a hung agent causes."""
         self._spec = spec
         self._client = client
         self._frontend = frontend
@@ -300,6 +303,8 @@ class Waiter:
         """Refresh the hints. Return False to go straight to an election instead."""
         try:
             if self._may_get_seat(seats):
+                if seats.is_agent_hung:
+                    self.attempt_scope.enter_context(not_waiting_for_agent(session))
                 seats.update(session, self._member.place, self.limit.limited(seats.spec.timeout_s))
         except NotFounded:
             return False
