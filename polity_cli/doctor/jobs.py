@@ -29,6 +29,8 @@ def check_jobs() -> Iterator[Finding]:
             *problems_of(job),
             *((problem, add_again_hint) for problem in _schedule_problems(units, job)),
         ]
+        if job.has_values_in_unit:
+            problems.append(("every user can read its --env values", "run `polity upgrade`"))
         for problem, advice in problems:
             yield Finding("jobs", WARN, f"the job {job.role}: {problem}", advice)
         if not problems:

@@ -36,6 +36,7 @@ class AddCommand(NamedTuple):
     role: str
     args: list[str]
     options: Mapping[str, str] = {}
+    has_secrets: bool = False
 
 
 def add_commands() -> Iterator[AddCommand]:
@@ -48,7 +49,7 @@ def add_commands() -> Iterator[AddCommand]:
             )
     for units in JobUnits.all():
         if job := units.definition():
-            yield AddCommand(job.role, ["polity", *job.add_args()], job.options)
+            yield AddCommand(job.role, ["polity", *job.add_args()], job.options, bool(job.variables))
 
 
 def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:

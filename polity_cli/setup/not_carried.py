@@ -115,6 +115,8 @@ def _stopped_supervisors() -> Iterator[str]:
 
 def _changes_to_jobs() -> Iterator[str]:
     for units, job in _jobs():
+        if job.lacks_values:
+            yield f"{units.env_file(job).path}: the --env values of {job.role}, which only root can export"
         if not (units.is_active() and units.is_enabled()):
             yield f"the timer of {job.role} is stopped or disabled here, but the script starts it"
         with suppress(BadInput):  # the time zone is unknown on this node, which `add` will report

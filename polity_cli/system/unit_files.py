@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -20,6 +20,8 @@ class FileChanges(NamedTuple):
 
     written: Mapping[str, str]
     deleted: list[str]
+    private: Collection[str] = ()
+    """The written files that only root may read, and whose text is never shown."""
 
     @property
     def paths(self) -> list[str]:
@@ -34,7 +36,7 @@ def apply(changes: FileChanges) -> None:
             os.makedirs(os.path.dirname(path), exist_ok=True)
             if os.path.realpath(path) == os.devnull:  # the new file would inherit its world-writable mode
                 os.unlink(path)
-            files.replace(path, os.fsencode(text), 0o644)
+            files.replace(path, os.fsencode(text), 0o600 if path in changes.private else 0o644)
         for path in changes.deleted:
             os.unlink(path)
             if (folder := os.path.dirname(path)).endswith(".d") and not os.listdir(folder):

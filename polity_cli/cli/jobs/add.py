@@ -53,7 +53,7 @@ def _add(
     units = JobUnits.of(job.role)
     old = units.definition()
     times = rescheduling(old, job.schedule, now)
-    changes = install.plan(units.files(job._replace(since=times.since), own_program()))
+    changes = install.plan(units, job._replace(since=times.since), own_program())
     data = _job_data(job, now) | {"change": times.effect, "files": changes.paths}
     lines = [_stored_command(job), *times.lines, *_next_times(job, now)]
     if others is not None:
@@ -126,6 +126,8 @@ def _crontab_answer(job: JobDefinition, settings: Settings, *, dry_run: bool) ->
         f"{job.role} was not added, because systemd is not running on this machine",
         hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
     )
+    if job.env:
+        error.hint += ". Create that file with mode 600, because it contains the --env values"
     if os.geteuid() != 0:
         error.hint += ". To run the job as yourself, remove the user name and add the line with `crontab -e`"
     data = {"outcome": "no_systemd", **_job_data(job, current_datetime(UTC)), "crontab": line}
@@ -139,7 +141,7 @@ def _warn(text: str) -> None:
 
 
 def _stored_command(job: JobDefinition) -> str:
-    return f"  {shell_line(['polity', *job.add_args()])}"
+    return f"  {shell_line(['polity', *job.add_args(hides_values=True)])}"
 
 
 def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str) -> None:

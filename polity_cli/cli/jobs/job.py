@@ -4,6 +4,7 @@ from typing import Any
 
 import click
 
+from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import (
     Command,
@@ -22,12 +23,13 @@ from polity_cli.cli.jobs import redirection
 from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.cli.jobs import run as job_run
 from polity_cli.cli.jobs import supervise as job_supervise
-from polity_cli.cli.jobs.options import JobCommand, definition_of, run_of
+from polity_cli.cli.jobs.options import JobCommand, definition_of, env_of, run_of
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import PolityError
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.jobs import install
 from polity_cli.services.jobs.output import KEPT_ATTEMPTS
+from polity_cli.services.jobs.upgrade import repair_jobs
 
 _dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, without changing anything."
@@ -53,6 +55,11 @@ def job() -> None:
     meanings={8: "you are not root, or systemd is not running (a crontab line is then printed)"},
     example=_EXAMPLE,
 )
+@click.option(
+    "--env-file",
+    metavar="FILE",
+    help="Like --env for each line NAME=VALUE in FILE, which is read once, now. Use it for passwords.",
+)
 @seconds_option(
     "--timeout",
     QUERY_TIMEOUT_S,
@@ -61,25 +68,31 @@ def job() -> None:
 @_dry_run_option
 @json_option
 @with_location
-def add(timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any) -> int:
+def add(
+    env_file: str | None, timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any
+) -> int:
     """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
     ROLE is the name of the job. polity installs and starts the systemd timer polity-job@ROLE, and prints the
     stored definition and the next three run times. To change a job, run `add` again with all of its options.
     polity reports whether a new schedule causes an extra or a skipped run. A run in progress is not affected.
 
-    Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell:
+    Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell.
+    A pipeline needs bash and pipefail, or it succeeds even if its first command fails:
 
     \b
-      polity job add dump --at @daily --shell 'dump | gzip >dump.gz'
+      polity job add dump --at @daily --env SHELL=/bin/bash \\
+          --shell 'set -o pipefail; dump | gzip >dump.gz'
 
     A run is delayed if the previous run has not finished, the cluster has no quorum, or the --with service is
     not up. It then starts as soon as possible, unless the next run is due or --start-within has passed.
 
-    Every user of this machine can read CMD and the --env values, so keep secrets in a file.
+    Every user of this machine can read CMD, so pass secrets in variables, which only root and the job can
+    read.
     """
     with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
         try:
+            given["env"] = env_of(given["role"], given["env"], env_file)
             definition = definition_of(given, location)
             run_of(definition, given).bounds.check()
             if given["cron_environment"] is None:
@@ -188,11 +201,20 @@ def remove(role: str, dry_run: bool, as_json: bool) -> int:
         return invocation.report(job_remove.carry_out(invocation, check_role(role), dry_run=dry_run))
 
 
+@job.command(cls=Command, hidden=True)
+def upgrade() -> int:
+    """Repair the stored units of this node's jobs. The Debian package runs this part of `polity upgrade`."""
+    with open_invocation("job upgrade", Options()) as invocation:
+        install.check_root()
+        return invocation.report(Answer({}, error=repair_jobs()))
+
+
 @job.command(cls=JobCommand, hidden=True)
 @click.option("--since", type=int, required=True)
+@click.option("--env-id", type=int, default=0)
 @click.option("--manual", "is_manual", is_flag=True)
 @with_location
-def supervise(since: int, is_manual: bool, location: Location, **given: Any) -> int:
+def supervise(since: int, env_id: int, is_manual: bool, location: Location, **given: Any) -> int:
     """Run a job from its systemd unit. Installed units survive upgrades, so the options must not change."""
-    definition = definition_of(given, location)._replace(since=since)
+    definition = definition_of(given, location)._replace(since=since, env_id=env_id)
     return job_supervise.carry_out(definition, run_of(definition, given), location, is_manual=is_manual)

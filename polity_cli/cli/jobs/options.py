@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from copy import copy
 from datetime import UTC
 from math import inf
@@ -24,8 +24,9 @@ from polity_cli.roles.run.slots.cron import current_datetime, schedule_of, slot_
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.services.jobs.definition import JobDefinition, shell_command
-from polity_cli.services.jobs.environment import check_assignment
+from polity_cli.services.jobs.environment import assignments_in, check_assignment, with_stored_values
 from polity_cli.services.jobs.schedule import Schedule
+from polity_cli.services.jobs.unit_files import JobUnits
 
 _RUN_OPTIONS = (
     "retries",
@@ -81,7 +82,8 @@ class JobCommand(RunCommand):
                 ["--env"],
                 metavar="NAME=VALUE",
                 multiple=True,
-                help="Set an environment variable. May be repeated.",
+                help="Set an environment variable. NAME alone keeps the job's current value. May be "
+                "repeated.",
             ),
             click.Option(
                 ["--chdir"],
@@ -121,6 +123,15 @@ def _param_of_run(name: str) -> click.Parameter:
     if isinstance(param, click.Option):
         param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda match: match[1].upper(), param.help or "")
     return param
+
+
+def env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ...]:
+    """Return the variables that --env-file and --env give to a job, as NAME=VALUE. Raises BadInput."""
+    for variable in env:
+        check_assignment(variable)
+    from_file = [] if env_file is None else assignments_in(env_file)
+    old = JobUnits.of(role).definition()
+    return with_stored_values([*from_file, *env], {} if old is None else old.variables)
 
 
 def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition:

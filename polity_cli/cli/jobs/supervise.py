@@ -73,6 +73,8 @@ def _run(
     report = manual.report_path(spec.role) if is_manual else None
     terminal.log_to_terminal()
     with run_report.report_start_failure(report, spec.role):
+        definition = _with_values(definition)
+        os.environ.update(program.carriers_of(definition))
         if not definition.with_service:
             program.check_startable(definition)
         spec = spec._replace(work=spec.command._replace(argv=program.command_of(definition)))
@@ -90,3 +92,16 @@ def _run(
         report=report,
         new_command=partial(CapturedCommand, definition, capture, state_dir),
     )
+
+
+def _with_values(definition: JobDefinition) -> JobDefinition:
+    """Return the job with the values of its variables. Raises Unfit, because it must not run without them."""
+    units = JobUnits.of(definition.role)
+    complete = units.with_values(definition)
+    if complete.lacks_values:
+        raise Unfit(
+            f"{definition.role} cannot start, because its --env values are not in "
+            f"{units.env_file(definition).path}",
+            hint="run `polity job add` again, with each value",
+        )
+    return complete

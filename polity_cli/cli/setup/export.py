@@ -1,6 +1,9 @@
 """Implements `polity export`, which prints this node's services and jobs as a shell script."""
 
+import os
+import stat
 import sys
+from contextlib import suppress
 
 import click
 
@@ -29,7 +32,8 @@ def export(as_json: bool) -> int:
     status 1. It is safe to run again, and a truncated copy does nothing.
 
     Drop-ins, settings and other files that you need to copy yourself are listed on stderr and in the script's
-    comments. The script contains each command and each --env value in full. No other node is contacted.
+    comments. For root, the script contains the --env values of jobs, so a file that receives it is made
+    private. No other node is contacted.
     """
     with open_invocation("export", Options(as_json=as_json)) as invocation:
         inspection.check_systemd(as_root=False)
@@ -38,10 +42,20 @@ def export(as_json: bool) -> int:
         text = script(commands, notes)
         if not as_json:
             _say_notes(notes, has_commands=bool(commands))
+        if sys.stdout is not None and any(command.has_secrets for command in commands):
+            _make_output_private()
         if sys.stdout is not None:  # the script must contain the same bytes as the units
             sys.stdout.reconfigure(encoding=sys.getfilesystemencoding())  # type: ignore[union-attr]
         data = {"roles": [command.role for command in commands], "script": text + "\n", "not_carried": notes}
         return invocation.report(Answer(data, text))
+
+
+def _make_output_private() -> None:
+    """Keep other users from reading the file to which the shell has redirected the output, if any."""
+    with suppress(OSError):
+        mode = os.fstat(sys.stdout.fileno()).st_mode
+        if stat.S_ISREG(mode):
+            os.fchmod(sys.stdout.fileno(), mode & stat.S_IRWXU)
 
 
 def _say_notes(notes: list[str], *, has_commands: bool) -> None:

@@ -30,13 +30,11 @@ _DEFAULTS = option_args(
         "reason": _DEFAULT_JOB.reason,
     }
 )
-_MAX_VARIABLES = 32
-"""How many --env variables fit in a report separately. More than that are compared as one value."""
 
 
 def shared_options(job: JobDefinition) -> dict[str, list[str]]:
-    """Return the command, and the values of each stored option that is not at its default."""
-    args = job._replace(user=_user_name(job.user)).args()
+    """Return the command, and the values of each stored option that is not at its default, except --env."""
+    args = job._replace(user=_user_name(job.user), env=(), env_id=0).args()
     options = defaultdict(list)
     for arg in args[: args.index("--")]:
         name, _, value = arg.partition("=")
@@ -46,8 +44,7 @@ def shared_options(job: JobDefinition) -> dict[str, list[str]]:
             and arg not in _DEFAULTS
         ):
             options[name].append(value)
-    options.pop("--env", None)
-    return {"command": list(job.argv), **options, **_env_options(job.variables)}
+    return {"command": list(job.argv), **options}
 
 
 def _user_name(user: str) -> str:
@@ -56,10 +53,3 @@ def _user_name(user: str) -> str:
         with suppress(BadInput):
             return account_of(user).pw_name
     return user
-
-
-def _env_options(variables: dict[str, str]) -> dict[str, list[str]]:
-    assignments = {name: f"{name}={value}" for name, value in sorted(variables.items())}
-    if len(assignments) > _MAX_VARIABLES:
-        return {"--env": list(assignments.values())}
-    return {f"--env {name}": [assignment] for name, assignment in assignments.items()}

@@ -13,11 +13,14 @@ from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.cron import schedule_of
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.services.jobs.definition import JobDefinition, option_args
-from polity_cli.services.jobs.program import PATH, account_of, with_environment
+from polity_cli.services.jobs.program import PATH, account_of, carriers_of, with_environment
 
 
 def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
-    """Return the crontab entry for a job. `polity` is the command that starts polity. Raises BadInput."""
+    """Return the crontab entry for a job, after a line for each --env variable.
+
+    `polity` is the command that starts polity. Raises BadInput.
+    """
     if job.schedule.zone != zone_name():
         raise BadInput(
             "this machine has no systemd, and cron supports only the machine's own time zone",
@@ -33,11 +36,18 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
         raise BadInput(
             "this machine has no systemd, and cron cannot catch up on a missed run", hint="omit --catch-up"
         )
-    argv = with_environment(job.argv, job.variables, job.chdir) if job.env or job.chdir else job.argv
+    argv = with_environment(job, {}) if job.env or job.chdir else job.argv
     fields = schedule_of(job.schedule.line)
     options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_args(job.options)]
     command = shlex.join([*polity, "run", *options, "--", job.role, *argv])
-    if not command.isprintable():
+    # Unlike the command, these lines appear neither in `ps` nor in cron's log.
+    settings = [f"{carrier}={assignment}" for carrier, assignment in carriers_of(job).items()]
+    if any(setting.endswith(" ") for setting in settings):
+        raise BadInput(
+            "this machine has no systemd, and cron drops the spaces at the end of a variable",
+            hint="set the variable in a script",
+        )
+    if not all(line.isprintable() for line in (*settings, command)):
         raise BadInput(
             "this machine has no systemd, and a crontab entry cannot contain a line break or a control "
             "character",
@@ -45,7 +55,7 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
         )
     # cron ends a command at %, and drops a backslash before % or \. So each backslash gets '' after it.
     command = command.replace("\\", "\\''").replace("%", "\\%")
-    return f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"
+    return "\n".join([*settings, f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"])
 
 
 def replaceable_file(job: JobDefinition, polity: Sequence[str]) -> str:

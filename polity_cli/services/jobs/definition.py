@@ -1,6 +1,7 @@
 """Defines `JobDefinition`, and converts it to and from a command line.
 
 The command line in the job's systemd unit is the only stored copy, so later versions must be able to read it.
+Only the values of --env are stored elsewhere (`env_files.py`).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -31,7 +32,7 @@ class JobDefinition(NamedTuple):
     since: int = 0
     """The Unix time at which this node got the schedule."""
     env: tuple[str, ...] = ()
-    """The --env variables, each in the form NAME=VALUE."""
+    """The --env variables, each in the form NAME=VALUE, or only NAME if this process lacks the value."""
     chdir: str = ""
     with_service: str = ""
     """The role of the service on whose node the job runs."""
@@ -41,6 +42,8 @@ class JobDefinition(NamedTuple):
     """Whether the command gets cron's umask. Units written by 0.2.0 or earlier lack the flag."""
     catches_up: bool = False
     """Whether a time that was missed while the job's nodes were off runs after the boot."""
+    env_id: int = 0
+    """The number of the env file, or 0 if there is none. Units up to 0.11.0 contain the values instead."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -49,6 +52,20 @@ class JobDefinition(NamedTuple):
     @property
     def variables(self) -> dict[str, str]:
         return variables_in(self.env)
+
+    @property
+    def env_names(self) -> tuple[str, ...]:
+        return tuple(assignment.partition("=")[0] for assignment in self.env)
+
+    @property
+    def lacks_values(self) -> bool:
+        """Whether this process has not read the values of the --env variables."""
+        return any("=" not in assignment for assignment in self.env)
+
+    @property
+    def has_values_in_unit(self) -> bool:
+        """Whether this stored job has its --env values in its units, where every user can read them."""
+        return bool(self.env) and not self.env_id
 
     @property
     def script(self) -> str | None:
@@ -70,7 +87,7 @@ class JobDefinition(NamedTuple):
         """Return the arguments of `polity job supervise`."""
         schedule = {"at": self.schedule.line, "time_zone": self.schedule.zone}
         args = option_args({**schedule, "user": self.user, **self.options, "since": str(self.since)})
-        args += [f"{option}={value}" for option, value in self._environment_options()]
+        args += [f"{option}={value}" for option, value in self._environment_options(self.env_names)]
         if self.has_cron_environment:
             args.append("--cron-environment")
         if self.has_cron_umask:
@@ -79,14 +96,19 @@ class JobDefinition(NamedTuple):
             args.append("--private-output")
         if self.catches_up:
             args.append("--catch-up")
+        if self.env_id:
+            args.append(f"--env-id={self.env_id}")
         return [*args, "--", self.role, *self.argv]
 
-    def add_args(self) -> list[str]:
-        """Return the `polity` arguments that add this job on any node. On this node they change nothing."""
+    def add_args(self, *, hides_values: bool = False) -> list[str]:
+        """Return the `polity` arguments that add this job. On this node they change nothing.
+
+        Other nodes need the values of --env, which `hides_values` omits.
+        """
         options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
         if self.user != "root":
             options.append(("--user", self.user))
-        options += self._environment_options()
+        options += self._environment_options(self.env_names if hides_values else self.env)
         options += [(_option_named(name), value) for name, value in self.options.items()]
         command = list(self.argv)
         if self.script is not None:
@@ -110,10 +132,10 @@ class JobDefinition(NamedTuple):
             args += [f"{option}={value}"] if value.startswith("-") else [option, value]
         return [*args, "--", *command] if command else args
 
-    def _environment_options(self) -> list[tuple[str, str]]:
+    def _environment_options(self, env: Sequence[str]) -> list[tuple[str, str]]:
         """Return the options that say where the command runs, and with which variables."""
         options = [("--with", self.with_service), ("--chdir", self.chdir)]
-        options += [("--env", assignment) for assignment in self.env]
+        options += [("--env", variable) for variable in env]
         return [(option, value) for option, value in options if value]
 
     @staticmethod
@@ -129,6 +151,7 @@ class JobDefinition(NamedTuple):
             schedule = Schedule(given.pop("at"), given.pop("time_zone"))
             user = given.pop("user")
             since = int(given.pop("since"))
+            env_id = int(given.pop("env_id", 0))
         except (KeyError, ValueError):
             return None
         given.pop("env", None)  # it may be repeated
@@ -145,8 +168,21 @@ class JobDefinition(NamedTuple):
             has_cron_environment=given.pop("cron_environment", None) is not None,
             has_cron_umask=given.pop("cron_umask", None) is not None,
             catches_up=given.pop("catch_up", None) is not None,
+            env_id=env_id,
             options=given,
         )
+
+
+def with_env_file(args: Sequence[str], env_id: int) -> list[str]:
+    """Return a stored command line that refers to this env file, instead of containing the values."""
+    dashes = args.index("--")
+    options = []
+    for arg in args[:dashes]:
+        if arg.startswith(_ENV_PREFIX):
+            options.append(_ENV_PREFIX + arg.removeprefix(_ENV_PREFIX).partition("=")[0])
+        elif not arg.startswith("--env-id="):
+            options.append(arg)
+    return [*options, f"--env-id={env_id}", *args[dashes:]]
 
 
 def shell_command(script: str, env: Iterable[str]) -> tuple[str, ...]:
@@ -155,8 +191,9 @@ def shell_command(script: str, env: Iterable[str]) -> tuple[str, ...]:
 
 
 def variables_in(assignments: Iterable[str]) -> dict[str, str]:
+    """Return the value of each variable that has one."""
     parts = (assignment.partition("=") for assignment in assignments)
-    return {name: value for name, _, value in parts}
+    return {name: value for name, equals, value in parts if equals}
 
 
 def option_args(options: Mapping[str, str]) -> list[str]:

@@ -1,7 +1,8 @@
 """Validates a job's --env variables, and reads the system variables that cron would set."""
 
+import os
 import re
-from collections.abc import Container
+from collections.abc import Container, Iterable, Mapping
 
 from polity_cli.errors import BadInput
 from polity_cli.system.unit_files import read
@@ -11,6 +12,8 @@ FILES = "/etc/environment", "/etc/default/locale"
 
 Unlike cron, polity ignores pam_env.conf.
 """
+_MAX_FILE_BYTES = 1 << 17
+"""The kernel starts no program with a longer variable."""
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
@@ -19,15 +22,59 @@ _RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "P
 
 
 def check_assignment(assignment: str) -> None:
-    """Raise BadInput unless `assignment` is a valid value for --env."""
-    name, equals, _ = assignment.partition("=")
-    if not equals or not re.fullmatch(_NAME, name):
+    """Raise BadInput unless `assignment` is a valid value for --env: NAME=VALUE, or NAME alone."""
+    name = assignment.partition("=")[0]
+    if not re.fullmatch(_NAME, name):
         raise BadInput(
-            f"--env {assignment!r} does not set a variable",
+            f"--env {name!r} does not set a variable",
             hint="write NAME=VALUE, with letters, digits and _ in the name, and one --env for each variable",
         )
     if name in _RESERVED_NAMES:
         raise BadInput(f"polity itself sets {name} for each run", hint="choose another name")
+
+
+def assignments_in(path: str) -> list[str]:
+    """Read the file of --env-file. Raises BadInput, whose text never quotes the file."""
+    try:
+        with open(path, "rb") as file:
+            lines = os.fsdecode(file.read(_MAX_FILE_BYTES + 1))
+    except OSError as error:
+        raise BadInput(f"cannot read {path}: {error.strerror}", hint="check the path of --env-file") from None
+    if len(lines) > _MAX_FILE_BYTES:
+        raise BadInput(f"{path} is too large for --env-file", hint="check the path")
+    assignments = []
+    for number, line in enumerate(lines.split("\n"), start=1):
+        if not line.strip() or line.lstrip().startswith("#"):
+            continue
+        match = re.fullmatch(rf"{_NAME}=([^\0\r]*)", line)
+        if match is None:
+            raise BadInput(
+                f"line {number} of {path} does not set a variable",
+                hint="write one NAME=VALUE on each line, without `export` and with Unix line endings",
+            )
+        if _unquoted(match[1]) != match[1]:
+            raise BadInput(
+                f"the value in line {number} of {path} starts with a quote, which would be part of it",
+                hint="remove the quotes, even if the value has spaces, or pass this variable with --env",
+            )
+        assignments.append(line)
+    return assignments
+
+
+def with_stored_values(env: Iterable[str], stored: Mapping[str, str]) -> tuple[str, ...]:
+    """Give each --env NAME without a value the one that the job already has. Raises BadInput."""
+    assignments = []
+    for variable in env:
+        if "=" in variable:
+            assignments.append(variable)
+        elif variable in stored:
+            assignments.append(f"{variable}={stored[variable]}")
+        else:
+            raise BadInput(
+                f"--env {variable} has no value, and the job has none that can be read on this node",
+                hint="write NAME=VALUE, or use --env-file. To keep the value of an existing job, use sudo",
+            )
+    return tuple(assignments)
 
 
 def system_variables(inherited: Container[str]) -> dict[str, str]:

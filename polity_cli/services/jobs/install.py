@@ -3,16 +3,17 @@
 import fcntl
 import os
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
-from polity_cli.errors import Unfit
-from polity_cli.services.jobs import timer_stamp
+from polity_cli.core.config.settings import load
+from polity_cli.errors import PolityError, Unfit
+from polity_cli.services.jobs import env_files, timer_stamp
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import files, needrestart, systemd
 from polity_cli.system.clock import time
-from polity_cli.system.unit_files import DROP_IN, FileChanges, apply, read
+from polity_cli.system.unit_files import DROP_IN, FileChanges, apply, command_line, read
 
 _LOCK_FOLDER = "/run/polity-job-locks"
 
@@ -62,15 +63,41 @@ def with_default_umask(job: JobDefinition) -> JobDefinition:
     return job._replace(has_cron_umask=job.has_cron_environment)
 
 
-def plan(wanted: Mapping[str, str]) -> FileChanges:
-    """Return the changes needed to write `wanted`, which maps each path to its contents."""
-    return FileChanges({path: text for path, text in wanted.items() if read(path) != text}, [])
+def plan(units: JobUnits, job: JobDefinition, polity: Sequence[str]) -> FileChanges:
+    """Return the changes that install the job. `polity` is the command that starts polity.
+
+    Raises BadInput.
+    """
+    job = job._replace(env_id=_env_id_for(job, units.definition()))
+    private = units.env_file(job).files(job.env) if job.env else {}
+    wanted = private | units.files(job, polity)  # a unit must find its env file
+    written = {path: text for path, text in wanted.items() if read(path) != text}
+    unused = [path for path in env_files.installed_paths(units.name) if path not in private]
+    return FileChanges(written, unused, private)
+
+
+def _env_id_for(job: JobDefinition, old: JobDefinition | None) -> int:
+    if not job.env:
+        return 0
+    if old is None or not old.env_id:
+        return 1
+    return old.env_id if old.env == job.env else old.env_id + 1
+
+
+def give_hashes_to_agent(units: JobUnits) -> None:
+    """Let the job's agent read the hashes of the --env values, even if it does not run as root."""
+    job = units.definition()
+    if job is not None and job.env_id:
+        with suppress(PolityError):  # the agent reports a broken configuration
+            state_dir = load(**job.location, environ={}).state_dir
+            units.env_file(job).give_hashes_to_agent(state_dir)
 
 
 def plan_removal(units: JobUnits) -> FileChanges:
     """Return the changes that delete the job's files from this machine."""
     names = units.timer, units.marker, _copied_drop_in_path(units), units.manual, units.service
-    return FileChanges({}, [path for path in map(path_of, names) if os.path.lexists(path)])
+    present = [path for path in map(path_of, names) if os.path.lexists(path)]
+    return FileChanges({}, [*present, *env_files.installed_paths(units.name)])
 
 
 def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
@@ -81,11 +108,15 @@ def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
     needrestart.exempt_units()
     delete_removal_note(units)
     if is_up_to_date(units, changes):
+        give_hashes_to_agent(units)
         return False
     if catches_up and not _is_catching_up(units):
         timer_stamp.write(units, time())
-    apply(changes)
+    apply(changes._replace(deleted=[]))
+    give_hashes_to_agent(units)
     systemd.systemctl("enable", "--", units.timer)  # also reloads the units, and so sets the new times
+    # Until that reload, systemd would have started the job with the previous env file.
+    apply(FileChanges({}, [path for path in changes.deleted if os.path.lexists(path)]))
     systemd.systemctl("start", "--", units.timer, units.marker)
     if not catches_up:
         timer_stamp.delete(units)
@@ -119,9 +150,7 @@ def copy_drop_ins(units: JobUnits) -> None:
             text += f"# `polity job run` has copied this from {source}.\n{read(source)}\n\n"
     path = path_of(_copied_drop_in_path(units))
     if text != read(path):
-        apply(FileChanges({path: ""}, []))
-        os.chmod(path, 0o600)  # the originals may not be readable by other users
-        apply(FileChanges({path: text}, []))
+        apply(FileChanges({path: text}, [], [path]))  # the originals may not be readable by other users
         systemd.systemctl("daemon-reload")
 
 
@@ -146,11 +175,16 @@ def remove(units: JobUnits, changes: FileChanges) -> None:
         systemd.systemctl("reset-failed", "--", *names)
     timer_stamp.delete(units)
     shutil.rmtree(units.output_folder, ignore_errors=True)
-    if units.definition() is not None:
+    if (job := units.definition()) is not None:
         with suppress(Unfit):  # a full disk must not prevent the removal
-            apply(FileChanges({units.removal_note: read(path_of(units.service))}, []))
+            apply(FileChanges({units.removal_note: removal_note_of(job)}, []))
     apply(changes)
     systemd.systemctl("daemon-reload")
+
+
+def removal_note_of(job: JobDefinition) -> str:
+    """Return the text of `JobUnits.removal_note`."""
+    return f"[Service]\nExecStart={command_line(job.args())}\n"
 
 
 def delete_removal_note(units: JobUnits) -> None:

@@ -1,5 +1,6 @@
 """Lists this node's jobs for its status report. It only reads files, and raises no exceptions."""
 
+import os
 from collections.abc import Iterator
 
 from polity_cli.core.config.installed import is_for_cluster
@@ -15,6 +16,7 @@ from polity_cli.roles.run.spec import CommandSpec
 from polity_cli.services.jobs import program
 from polity_cli.services.jobs.comparison import shared_options
 from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.env_files import hashes_of
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import time
@@ -33,7 +35,7 @@ def report_of(job: JobDefinition) -> WorkReport:
         Kind.JOB,
         Origin.TIMER,
         command=command_digest(CommandSpec(job.argv)),
-        options=described(shared_options(job)),
+        options=(*described(shared_options(job)), *_env_hashes(job)),
         line=job.schedule.line,
         zone=job.schedule.zone,
         scheduled_at=job.since,
@@ -41,6 +43,12 @@ def report_of(job: JobDefinition) -> WorkReport:
         with_service=job.with_service,
         failure=problems[0] if problems else "",
     )
+
+
+def _env_hashes(job: JobDefinition) -> tuple[str, ...]:
+    if job.lacks_values:
+        return JobUnits.of(job.role).env_file(job).hashes()
+    return hashes_of(job.env)
 
 
 def catches_up(work: WorkReport) -> bool:
@@ -61,6 +69,8 @@ def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
         yield "its timer is stopped", enable
     elif not units.is_enabled():
         yield "its timer is disabled, and will not start after a boot", enable
+    if job.lacks_values and (os.geteuid() == 0 or not os.path.exists(units.env_file(job).path)):
+        yield "its --env values are lost", "run `polity job add` again, with each value"
     if not _may_be_on_shared_disk(job):
         yield from _missing_files(job, units)
     if zone_named(job.schedule.zone) is None:
@@ -87,7 +97,8 @@ def _may_be_on_shared_disk(job: JobDefinition) -> bool:
 
 def _missing_files(job: JobDefinition, units: JobUnits) -> Iterator[tuple[str, str]]:
     name = job.argv[0]
-    may_have_own_path = "/" not in name and units.has_drop_ins()
+    has_unknown_path = "PATH" in job.env_names and job.lacks_values
+    may_have_own_path = "/" not in name and (units.has_drop_ins() or has_unknown_path)
     if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", program.PATH)):
         yield "its program is missing or not executable", f"install {name}"
     if job.chdir and program.is_missing(job.chdir):

@@ -17,6 +17,7 @@ from polity_cli.system import processes
 from polity_cli.system.log import logger
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+_CARRIER_PREFIX = "POLITY_ENV_"
 
 
 def account_of(user: str) -> pwd.struct_passwd:
@@ -33,29 +34,45 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
     """Return the command with which root runs the job. Each tool in it execs the next.
 
     Only root can raise limits, so they come first. The variables come last, so that no LD_PRELOAD reaches a
-    process of root. Raises BadInput.
+    process of root. The command needs `carriers_of(job)` in its environment. Raises BadInput.
     """
-    variables = job.variables
+    public: dict[str, str] = {}
     prefix: list[str] = []
     if job.has_cron_environment:
-        variables = system_variables(os.environ) | variables
+        public = system_variables(os.environ)
         prefix = _limits_prefix(account_of(job.user))
     if job.has_cron_umask:
         prefix += _umask_prefix(account_of(job.user))
     argv = job.argv
     # The program may be on a disk that the job's service has not mounted yet. Starting it through env(1)
     # defers the lookup.
-    if variables or job.chdir or job.with_service:
-        argv = with_environment(argv, variables, job.chdir)
+    if public or job.env or job.chdir or job.with_service:
+        argv = with_environment(job, public)
     return *prefix, *as_user(job.user, argv)
 
 
-def with_environment(argv: Sequence[str], variables: Mapping[str, str], folder: str) -> tuple[str, ...]:
-    """Return the command that runs `argv` with extra variables, and in `folder` unless that is empty."""
+def carriers_of(job: JobDefinition) -> dict[str, str]:
+    """Return the variables that carry the job's --env assignments to env(1), and affect no other program.
+
+    Every user can read the arguments of a process, but only its own user can read its environment.
+    """
+    assignments = (f"{name}={value}" for name, value in job.variables.items())
+    return {f"{_CARRIER_PREFIX}{number}": text for number, text in enumerate(assignments, start=1)}
+
+
+def with_environment(job: JobDefinition, public: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the command that runs the job in its --chdir, with its own variables and these others."""
+    argv = job.argv
     args = [_tool_path("env")]
-    if folder:
-        args.append(f"--chdir={folder}")
-    args += ["--", *(f"{name}={value}" for name, value in variables.items())]
+    if job.chdir:
+        args.append(f"--chdir={job.chdir}")
+    if carriers := carriers_of(job):
+        # env(1) replaces each ${NAME} with exactly one argument, before it unsets any variable.
+        unset = [f"-u {carrier}" for carrier in carriers]
+        args += ["-S", " ".join([*unset, "--", *(f"${{{carrier}}}" for carrier in carriers)])]
+    else:
+        args.append("--")
+    args += [f"{name}={value}" for name, value in public.items() if name not in job.env_names]
     if "=" in argv[0] or argv[0] == "-":  # env(1) would not treat this as a program name
         args += [_tool_path("setpriv"), "--"]
     return *args, *argv

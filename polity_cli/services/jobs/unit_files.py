@@ -12,10 +12,12 @@ import os
 import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from glob import glob
 from typing import NamedTuple
 
 from polity_cli.core.consensus.names import composed
 from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.env_files import EnvFile
 from polity_cli.services.jobs.names import UNIT_PREFIX, installed_names
 from polity_cli.services.jobs.on_calendar import on_calendar
 from polity_cli.services.jobs.program import PATH
@@ -24,6 +26,7 @@ from polity_cli.system.unit_files import args_of, command_line, read
 
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
+_REMOVING = ".service.removing"
 _STOP_TIMEOUT_S = 90
 """systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
 _AFTER_BOOT = """# A run that catches up starts during the boot.
@@ -53,6 +56,12 @@ class JobUnits(NamedTuple):
         """List the jobs of this machine."""
         return [JobUnits(name) for name in installed_names()]
 
+    @staticmethod
+    def partly_removed() -> list["JobUnits"]:
+        """List the jobs that have a `removal_note`."""
+        notes = sorted(glob(f"{UNIT_PREFIX}*{_REMOVING}", root_dir=systemd.FOLDER))
+        return [JobUnits(note.removeprefix(UNIT_PREFIX).removesuffix(_REMOVING)) for note in notes]
+
     @property
     def timer(self) -> str:
         return f"{UNIT_PREFIX}{self.name}.timer"
@@ -79,11 +88,11 @@ class JobUnits(NamedTuple):
 
     @property
     def removal_note(self) -> str:
-        """The path of a copy of the service unit, which systemd ignores.
+        """The path of a file with the job's definition, which systemd ignores.
 
         It is kept until `polity job remove` has also cleaned up the role.
         """
-        return path_of(f"{self.service}.removing")
+        return path_of(f"{UNIT_PREFIX}{self.name}{_REMOVING}")
 
     def is_enabled(self) -> bool:
         return os.path.exists(path_of(f"timers.target.wants/{self.timer}"))
@@ -96,14 +105,25 @@ class JobUnits(NamedTuple):
 
     def definition(self) -> JobDefinition | None:
         """Read the job from its service. Returns None if that is missing, or not as polity wrote it."""
-        return _definition_in(path_of(self.service))
+        job = _definition_in(path_of(self.service))
+        return None if job is None else self.with_values(job)
+
+    def env_file(self, job: JobDefinition) -> EnvFile:
+        return EnvFile(self.name, job.env_id)
+
+    def with_values(self, job: JobDefinition) -> JobDefinition:
+        """Return a stored job with the values from its env file, or unchanged if that cannot be read."""
+        if not job.env_id:
+            return job
+        complete = job._replace(env=self.env_file(job).assignments())
+        return complete if complete.env_names == job.env_names else job
 
     def removed_definition(self) -> JobDefinition | None:
         """Read the job whose removal was interrupted, if any."""
         return _definition_in(self.removal_note)
 
     def files(self, job: JobDefinition, polity: Sequence[str]) -> dict[str, str]:
-        """Return the contents of each unit file by path.
+        """Return the contents of each unit file by path. They contain no value of --env.
 
         `polity` is the command that starts polity. Raises BadInput.
         """

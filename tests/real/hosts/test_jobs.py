@@ -14,6 +14,7 @@ from polity_cli.roles.run.slots.cron import time_of
 from tests.real.hosts.fixtures import Sites
 from tests.real.hosts.hosts import on_all, set_up, wait_for
 from tests.real.hosts.machine import Host, Site
+from tests.support.releases import LATEST, exported
 from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
@@ -115,6 +116,42 @@ def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     assert db1.read("/opt/mail/sent") == "on 1 99\n"
     assert ("dump", "children_ended") in problems(db3)
     assert answer(db1, "job remove", "dump")["retired"]
+
+
+def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    value = "s3cret %n $HOME \\ '\"\n"
+    for host in (db1, db2):
+        script = '#!/bin/sh\nprintf %s "$WORD" >/tmp/received; ps axww >/tmp/processes\n'
+        host.install("/usr/local/bin/note", script, mode=0o755)
+    add = f"polity job add note {NEVER} --user daemon --env WORD={shlex.quote(value)} -- note"
+    assert "s3cret" not in db1.do(add)
+    db2.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+    assert ("note", "differs") not in problems(db3)
+
+    def run_and_search(host: Host) -> str:
+        host.do("rm -f /tmp/received; polity job run note")
+        assert host.read("/tmp/received") == value
+        search = f"setpriv --reuid=nobody grep -rls s3cret {UNITS} /tmp/processes"
+        show = "systemctl show polity-job@note polity-job-manual@note"
+        return host.run(f"{search}; {show} | grep s3cret").stdout
+
+    assert run_and_search(db1) == ""
+    assert (
+        db1.do("polity export >/tmp/script; grep -q s3cret /tmp/script && stat -c %a /tmp/script") == "600\n"
+    )
+    assert "ExecStart" in run_and_search(db2)
+    db2.do("polity upgrade")
+    restart_agent(site, db2)
+    assert run_and_search(db2) == ""
+    assert ("note", "differs") not in problems(db3)
+    db2.do(add.replace("s3cret", "other"))
+    assert ("note", "differs") in problems(db3)
+
+    db1.do(f"rm {UNITS}/polity-job@note.env-1")
+    assert "--env values are not in" in db1.run("polity job run note 2>&1").stdout
+    for host in (db1, db2):
+        assert "env" not in host.do(f"polity job remove note >&2; ls {UNITS} | grep note || true")
 
 
 def add_service(hosts: list[Host]) -> None:

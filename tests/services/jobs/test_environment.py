@@ -29,7 +29,8 @@ def etc(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def output_of(job: JobDefinition) -> list[str]:
-    return subprocess.check_output(program.command_of(job), text=True).splitlines()
+    variables = os.environ | program.carriers_of(job)
+    return subprocess.check_output(program.command_of(job), env=variables, text=True).splitlines()
 
 
 def test_the_system_files_are_read_as_pam_reads_them(etc: Path) -> None:
@@ -97,8 +98,21 @@ def test_a_limit_that_the_kernel_refuses_does_not_keep_the_job_from_starting(etc
 
 
 def test_the_variables_of_a_job_reach_no_process_of_root() -> None:
-    command = program.command_of(JOB._replace(user="daemon", env=("LD_PRELOAD=/home/own.so",)))
-    assert command.index("--reuid=1") < command.index("LD_PRELOAD=/home/own.so")
+    job = JOB._replace(user="daemon", env=("LD_PRELOAD=/home/own.so",))
+    command = program.command_of(job)
+    assert "LD_PRELOAD" not in program.carriers_of(job)
+    assert command.index("--reuid=1") < command.index("-S")
+
+
+def test_the_values_arrive_exactly_without_being_arguments() -> None:
+    values = ["", " a  b ", "$HOME ${A} `id`", "\\n\\_ #c", "'\"", "a\nb\n", "\udcff", "-u A", "x=y", "é"]
+    env = [f"V{number}=secret{value}" for number, value in enumerate(values)]
+    env += ["EMPTY=", "POLITY_ENV_1=own"]
+    job = JOB._replace(argv=("/usr/bin/env", "-0"), env=tuple(env), has_cron_umask=True)
+    command = program.command_of(job)
+    assert "secret" not in repr(command)
+    received = os.fsdecode(subprocess.check_output(command, env=program.carriers_of(job))).split("\0")[:-1]
+    assert [entry for entry in received if not entry.startswith("PWD=")] == env
 
 
 def test_a_program_may_have_an_equals_sign_in_its_name(etc: Path) -> None:

@@ -17,7 +17,7 @@ from polity_cli.cli.jobs import add as job_add
 from polity_cli.core.config.settings import load
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.time_zone import zone_name
-from polity_cli.services.jobs import admission, output, unit_files
+from polity_cli.services.jobs import admission, install, output, unit_files
 from polity_cli.services.jobs.crontab import crontab_line
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import added_jobs, problems_of
@@ -26,6 +26,7 @@ from polity_cli.services.jobs.schedule import Schedule
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system import systemd
+from polity_cli.system.unit_files import apply
 from tests.support import releases
 from tests.support.shapes import mismatches
 
@@ -46,8 +47,7 @@ def _folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def write(job: JobDefinition) -> None:
-    for path, text in JobUnits.of(job.role).files(job, ["/usr/bin/polity"]).items():
-        Path(path).write_text(text)
+    apply(install.plan(JobUnits.of(job.role), job, ["/usr/bin/polity"]))
 
 
 def ask(slot: object = SLOT, role: object = "backup") -> Output:
@@ -57,7 +57,7 @@ def ask(slot: object = SLOT, role: object = "backup") -> Output:
 
 def test_a_job_is_read_as_it_was_written() -> None:
     argv = "echo", *ODD, "\nExecStart=x", "\udcff"
-    odd = JOB._replace(argv=argv, env=("A=--", "B=%n\n"), chdir="/a b", with_service="--")
+    odd = JOB._replace(argv=argv, env=("A=--", "B=%n\n"), chdir="/a b", with_service="--", env_id=1)
     jobs = [
         odd._replace(role=role, has_cron_environment=role < "a", catches_up=role > "a")
         for role in ("a b", "a_b", "a/b", "..", "--", "%n", "日" * 40)
@@ -190,7 +190,8 @@ def test_arguments_are_quoted_safely_in_a_crontab() -> None:
         ("--retry-delay 5 true", 2, "without --retries"),
         ("--lease 5 --grace 9 true", 2, "cannot be used together"),
         ("no-such-program", 127, "no-such-program"),
-        ("--shell 'a | b' --env A=1 --chdir /", 8, "--chdir=/ -- A=1 /bin/sh -c 'a | b'"),
+        ("--shell 'a | b' --env A=1 --chdir /", 8, '"crontab": "POLITY_ENV_1=A=1\\n0 0 * * *'),
+        ("--env 'A=1 ' true", 2, "cron drops the spaces"),
         ("--env SHELL=/bin/bash --shell a", 8, '"argv": ["/bin/bash", "-c", "a"]'),
         ("--chdir /bin ./sh", 8, '"argv": ["/bin/sh"]'),
         ("", 2, "has no command"),
