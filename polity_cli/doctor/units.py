@@ -7,8 +7,9 @@ from polity_cli.core.wire.managed_services import Effect
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
 from polity_cli.services.units.dropins import inspection, neighbours
+from polity_cli.services.units.dropins.dangers import dangers_of
 from polity_cli.services.units.managed_service import ManagedService
-from polity_cli.services.units.setup.pause_risk import advice_on_pauses
+from polity_cli.services.units.setup import removed_standby
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.services.units.supervisor.record import Mode
 from polity_cli.system import systemd
@@ -33,6 +34,10 @@ def check_units() -> Iterator[Finding]:
                 Finding("units", WARN, f"cannot inspect {text}: {error}", "run `polity doctor` as root")
             ]
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
+    for guards in removed_standby.all_guards():
+        role = guards.definition.role
+        repeat = f"polity service remove {shell_word(role)}"
+        yield Finding("units", OK, f"the units of the removed service {role} cannot start until `{repeat}`")
 
 
 def _problems_of_resources(service: ManagedService) -> Iterator[Finding]:
@@ -48,8 +53,8 @@ def _problems_of_resources(service: ManagedService) -> Iterator[Finding]:
     for advice in neighbours.advice_on_unmanaged_neighbours(definition, states, service.options()):
         if all(advice.problem != problem.text for problem in problems):
             yield Finding("units", WARN, advice.problem, advice.hint)
-    for advice in advice_on_pauses(definition):
-        yield Finding("units", WARN, advice.problem, advice.hint)
+    for danger in dangers_of(definition, states, service.options()):
+        yield Finding("units", WARN, danger.text, danger.hint)
 
 
 def _problems_of_supervisor(service: ManagedService) -> Iterator[Finding]:

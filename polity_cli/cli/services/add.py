@@ -32,6 +32,7 @@ from polity_cli.roles.run.spec import RunSpec
 from polity_cli.services.units import pending_change
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection, layout, neighbours
+from polity_cli.services.units.dropins.dangers import Danger, dangers_of
 from polity_cli.services.units.dropins.package_upgrades import upgrade_risks
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.services.units.pending_change import PendingChange
@@ -44,16 +45,17 @@ from polity_cli.services.units.setup import (
     health_precheck,
     install,
     mirrors,
+    new_dangers,
     renaming,
     role_conflicts,
     rollback,
     uninstall,
 )
 from polity_cli.services.units.setup.outcome import AddOutcome, AddResult, AdoptionFailed, OutcomeWatcher
-from polity_cli.services.units.setup.pause_risk import advice_on_pauses
 from polity_cli.services.units.setup.plan import ApplyMethod, ServicePlan, plan_for
 from polity_cli.services.units.setup.stop_times import stop_times
 from polity_cli.services.units.supervisor.adoption import Adoption
+from polity_cli.system.clock import Deadline
 from polity_cli.system.programs import own_program
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
@@ -113,11 +115,14 @@ def add(
 
     Each UNIT is a service or a mount. They start in the order given, and stop in reverse order. If one of
     them fails or is stopped, the whole group fails over; restarting a unit does not cause a failover. The
-    next node starts once this node has confirmed that everything has stopped. Always include the mount of a
-    shared disk, or nothing prevents two nodes from mounting it:
+    next node starts once this node has confirmed that everything has stopped. Include the mount of a shared
+    disk:
 
     \b
       polity service add srv-data.mount postgresql@15-main --fence disk
+
+    polity refuses a definition that could run twice or lose data, such as one that omits a disk. If the
+    service already has that danger on some node, the command succeeds, and `polity status` reports it.
 
     polity writes a drop-in for each UNIT, and enables the supervisor polity-service@NAME, which starts the
     units when this node holds their role. On other nodes, starting a UNIT has no effect. A unit's sockets
@@ -157,16 +162,26 @@ def _add_service(
     invocation.interruption.abort_on_signal()
     inspection.check_systemd(as_root=not dry_run)
     state_dir = invocation.settings.state_dir
+    has_default_role = not definition.role
     with nullcontext() if dry_run else layout.changing():
         service, definition, states = admission.admit(definition, spec.seats, dropped, state_dir)
         spec = spec._replace(role=definition.role)
         command = SupervisorCommand.for_add(
             own_program(), spec, definition, location_to_store(invocation.options.location)
         )
+        is_new_default_role = has_default_role and not service.command()
+        dangers = list(dangers_of(definition, states, command.options))
         _warn(definition, states, command.options)
         for warning in environment_warnings(invocation.settings, "the service"):
             terminal.say(f"warning: {warning}")
-        session = _checked_session(invocation, service, definition, is_optional=dry_run)
+        session = _checked_session(
+            invocation,
+            service,
+            definition,
+            dangers,
+            is_new_default_role=is_new_default_role,
+            is_optional=dry_run,
+        )
         if not dry_run:
             uninstall.settle(service, definition)
             states = inspection.look(definition.units)
@@ -204,13 +219,16 @@ def _add_service(
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
         change = _install(service, command, definition, changes, plan)
     outcome, text = _await_result(watcher, service, change)
-    if outcome is not AddOutcome.STANDING_BY and role_conflicts.has_new_disk_or_address(
-        definition, known_resources
-    ):
+    may_conflict = is_new_default_role or role_conflicts.has_new_disk_or_address(definition, known_resources)
+    if outcome is not AddOutcome.STANDING_BY and may_conflict:
         invocation.restart_clock()
         with suppress(SerfError, NoQuorum):  # the status shows such a conflict too
             role_conflicts.check_no_race(
-                invocation.connect(), definition, known_resources, invocation.deadline
+                invocation.connect(),
+                definition,
+                known_resources,
+                invocation.deadline,
+                is_new_default_role=is_new_default_role,
             )
     if plan.way is ApplyMethod.ADOPT and outcome is AddOutcome.STANDING_BY:
         data |= {"interrupts": True, "adopts": False}
@@ -297,13 +315,19 @@ def _warn(definition: Definition, states: dict[str, State], options: list[str]) 
         terminal.say(f"warning: {warning}")
     what_stays = neighbours.advice_on_unmanaged_neighbours(definition, states, options)
     upgrades = [(risk.text, risk.hint) for risk in upgrade_risks(states)]
-    for problem, hint in (*what_stays, *upgrades, *advice_on_pauses(definition)):
+    for problem, hint in (*what_stays, *upgrades):
         terminal.say(f"warning: {problem}")
         terminal.say(f"  {hint}")
 
 
 def _checked_session(
-    invocation: Invocation, service: ManagedService, definition: Definition, *, is_optional: bool
+    invocation: Invocation,
+    service: ManagedService,
+    definition: Definition,
+    dangers: Sequence[Danger],
+    *,
+    is_new_default_role: bool,
+    is_optional: bool,
 ) -> Session | None:
     """Check the definition against the other nodes. Returns None if a dry run cannot reach them."""
     try:
@@ -312,13 +336,19 @@ def _checked_session(
         if not is_optional:
             _await_other_adoptions(session, service, definition, timeout_s)
         warnings = admission.check_cluster(session, service, definition, invocation.interruption, timeout_s)
+        if is_new_default_role:
+            role_conflicts.check_default_role(session, definition, Deadline(timeout_s))
+        new_dangers.check(session, service, definition, dangers, Deadline(timeout_s))
     except (SerfError, NoQuorum, NotFounded) as error:
         if not is_optional:
             raise
-        terminal.say(f"warning: could not check the other nodes: {error}")
-        return None
+        session = None
+        warnings = [f"could not check the other nodes: {error}"]
     for warning in warnings:
         terminal.say(f"warning: {warning}")
+    for danger in dangers:
+        terminal.say(f"warning: {danger.text}")
+        terminal.say(f"  {danger.hint}")
     return session
 
 
@@ -370,6 +400,9 @@ def preview(data: dict[str, Any], changes: FileChanges, then: list[str]) -> Answ
     """Return the answer of --dry-run: the changes to files, and `then` the other effects."""
     lines = []
     for path, text in changes.written.items():
-        lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]
+        if path in changes.private:
+            lines.append(f"would write {path}, which other users cannot read")
+        else:
+            lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]
     lines += [f"would delete {path}" for path in changes.deleted]
     return Answer({"outcome": "dry_run", **data}, "\n".join([*lines, *then]))

@@ -52,6 +52,8 @@ def with_service_definition(function: Function) -> Function:
             restarts=given.pop("restarts") or None,
             interfaces=given.pop("interface"),
             prefer=given.pop("prefer"),
+            local=given.pop("local"),
+            is_never_paused=given.pop("never_paused"),
         )
         admission.check_definition(definition, lease, seats)
         work = ServiceSpec(definition.text)
@@ -87,7 +89,20 @@ def with_service_definition(function: Function) -> Function:
             type=click.Choice([*map(str, Fence)]),
             help="How to prevent split brain when the active node is unreachable: lock it out of the disk, "
             "reset it with its watchdog, wait for manual confirmation, or only wait for its lease to expire "
-            "[default: none; required with a mount].",
+            "[default: none; required with a mount, a container or a oneshot service].",
+        ),
+        click.option(
+            "--local",
+            metavar="NAME",
+            multiple=True,
+            help="Confirm that this mount, volume or unit affects only its own node, so that it may be "
+            "active on several. May be repeated.",
+        ),
+        click.option(
+            "--never-paused",
+            is_flag=True,
+            help="Confirm that this virtual machine is never paused while it runs the service, so that "
+            "--fence watchdog protects a disk.",
         ),
         click.option(
             "--stop-timeout",

@@ -39,6 +39,9 @@ class Definition(NamedTuple):
     interfaces: tuple[str, ...] = ()
     """One network interface for all addresses, or one for each."""
     prefer: str | None = None
+    local: tuple[str, ...] = ()
+    """The units and storage layers that the user has declared harmless on several nodes at once."""
+    is_never_paused: bool = False
 
     @property
     def mounts(self) -> list[str]:

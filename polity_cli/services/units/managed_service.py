@@ -53,6 +53,8 @@ _DEFAULTS = (
 """The default options, which `add` stores even if the user did not specify them."""
 _NODE_SPECIFIC_OPTIONS = (
     "--interface",
+    "--local",
+    "--never-paused",
     "--rpc-addr",
     "--rpc-auth-file",
     "--state-dir",
@@ -91,7 +93,7 @@ def unit_named(name: str) -> str:
 
 
 class SupervisorCommand(NamedTuple):
-    """A supervisor's command: PROGRAM service supervise OPTIONS -- UNITS. Each option is --NAME=VALUE."""
+    """A supervisor's command: PROGRAM service supervise OPTIONS -- UNITS. A value follows its option's =."""
 
     program: list[str]
     options: list[str]
@@ -127,6 +129,9 @@ class SupervisorCommand(NamedTuple):
         options = [f"--{name.replace('_', '-')}={value}" for name, value in given.items()]
         options += [f"--ip={address}" for address in definition.addresses]
         options += [f"--interface={interface}" for interface in definition.interfaces]
+        options += [f"--local={name}" for name in definition.local]
+        if definition.is_never_paused:
+            options.append("--never-paused")
         return SupervisorCommand(program, options, list(definition.units))
 
     @property
@@ -167,6 +172,8 @@ class SupervisorCommand(NamedTuple):
             restarts=int(restarts) if restarts else None,
             interfaces=tuple(self.values("interface")),
             prefer=self.value("prefer"),
+            local=tuple(self.values("local")),
+            is_never_paused="--never-paused" in self.options,
         )
 
 

@@ -682,6 +682,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         ),
         *_UNIT,
         _RETIRED,
+        Key("guarded", "yes/no", "the units cannot start here, because another node may have the service"),
     ),
     "service list": (
         Key("services", "[node's service]", "one entry for each service on each node"),
@@ -718,7 +719,9 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("time_zone", "text"),
         Key("next", "[text]", "the next three run times"),
         Key("argv", "[text]", "the command as it is stored"),
-        Key("line", "text", "the complete `polity job add` command, quoted for a shell"),
+        Key(
+            "line", "text", "the `polity job add` command, quoted for a shell, without the values of `--env`"
+        ),
         Key("change", "none|extra_run|skipped_run?", "the effect of a changed schedule"),
         Key("files", "[text]", "the files that change"),
         Key("has_changes", "yes/no", "whether the command writes a file, or enables or starts the timer"),

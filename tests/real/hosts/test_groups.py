@@ -96,7 +96,7 @@ def test_a_group_starts_in_order_and_a_busy_disk_is_freed_in_every_namespace(sit
         f"ExecStartPre={has_all}\nExecStartPre={logs('up')}\nExecStop={has_all}\nExecStop={logs('down')}\n"
     )
     install(site, "shop.service", f"[Unit]\nRequiresMountsFor=/var/data\n{SLEEPS}{steps}")
-    assert "add var-data.mount shop.service --role=shop" in db1.do("polity service add shop --dry-run 2>&1")
+    assert "add var-data.mount shop.service --role=shop" in db1.run("polity service add shop").stderr
     assert (
         "list var-data.mount first" in db1.run("polity service add shop var-data.mount --fence none").stderr
     )
@@ -158,7 +158,7 @@ def test_an_unlisted_busy_mount_blocks_the_role_until_it_is_free(site, add):
 def test_a_failed_stop_command_blocks_the_role_until_an_operator_unblocks_it(site, add):
     db1, db2, db3 = site.hosts
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
-    assert "may not be enough to stop it" in add("busy")
+    assert "may not be enough to stop it" in add("busy --fence none")
     db1.do("systemctl stop busy")
     wait_for_problem(site, "ExecStop= of busy.service has not succeeded")
     wait_for(lambda: answer(db3, "who busy")["holder"] != "db1", 30, "db1 to release the role")
@@ -204,7 +204,7 @@ def test_a_daemon_that_crashes_during_its_stop_moves_although_its_stop_command_f
 def test_a_start_that_fails_half_way_is_undone(site, add):
     starts = f"ExecStart={logs('up')}\nExecStart=test ! -e /run/broken"
     install(site, "half.service", f"{ONESHOT}Environment=WORD=down\n{starts}\nExecStop={logs('$WORD')}\n")
-    add("half")
+    add("half --fence none")
     site["db1"].do("touch /run/broken; systemctl restart --no-block half")
     running(site, "half", not_on=site["db1"])
     assert logged(site, "half") == ["db1 up", "db1 down", "db1 up", "db1 down", "db2 up"]
@@ -216,7 +216,7 @@ def test_the_stop_command_is_never_killed(site, add, fault):
     name = f"slow-{fault}"
     stop = f"ExecStop={logs('stops')}\nExecStop=sleep 1.5\nExecStop={logs('down')}"
     install(site, f"{name}.service", f"{ONESHOT}ExecStart={logs('up')}\n{stop}\n")
-    add(name)
+    add(f"{name} --fence none")
     site.cut(site["db1"]) if fault == "cut" else site["db1"].do(signal_polity("KILL", name))
     wait_for(lambda: len(logged(site, name)) > 3, 60, "the next start")
     assert [line.split()[1] for line in logged(site, name)] == ["up", "stops", "down", "up"]
@@ -231,7 +231,7 @@ def test_a_container_that_outlives_its_client_is_stopped_and_a_hung_engine_block
     install(site, "box.service", "[Service]\nExecStart=docker run --rm --name box image\n")
     install(site, "revived.service", "[Service]\nExecStart=docker run --restart=always --name box image\n")
     assert "restart policy" in str(answer(db1, "service add revived --fence manual")["error"])
-    add("box")
+    add("box --fence none")
     running(site, "inner")
     db1.do("touch /run/engine-is-down; systemctl kill --signal=KILL box")
     wait_for_problem(site, "docker did not report whether box is running")
@@ -275,7 +275,9 @@ def test_a_crashed_dependency_and_a_loop_of_restarts_are_failures(site, add):
 def test_adding_a_mount_to_a_service_requires_its_role_name_and_a_pause(site, add, disks):
     db1 = site["db1"]
     install(site, "grown.service", f"[Unit]\nWants=var-data.mount\n{SLEEPS}")
-    (line,) = re.findall("`(polity service add var-data.mount .*)`", add("grown --role big --fence none"))
+    refused = db1.run("polity service add grown --role big --fence none")
+    (line,) = re.findall("`(polity service add var-data.mount .*?)`", refused.stderr)
+    add("grown --role big --fence none --local var-data.mount")
     assert re.findall(r"--fence=(\w+)", line) == ["manual"]
     assert "use --role big" in db1.run(line.replace("--role=big", "")).stderr
     assert "must be paused for this change" in db1.run(line).stderr
@@ -451,7 +453,7 @@ def test_a_service_that_fails_on_all_nodes_can_be_repaired_with_its_disk_mounted
     for host in (db1, db2):
         check = "ExecStartPre=test ! -e /run/damaged -o -e /var/data/restored\n"
         host.install(f"{UNITS}/books.service", SLEEPS + check)
-    add("var-data.mount books --fence watchdog")
+    add("var-data.mount books --fence watchdog --never-paused")
     for host in (db1, db2):
         host.do("touch /run/damaged")
     db1.do("systemctl kill -s KILL books")

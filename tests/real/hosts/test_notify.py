@@ -28,7 +28,7 @@ def test_a_rolling_reboot_sends_nothing_and_a_blocked_role_is_notified_once(new_
 
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
     for host in (db1, db2):
-        host.do("polity service add busy")
+        host.do("polity service add busy --fence none")
     db1.do("systemctl stop busy")
     stopped_s = time.monotonic()
     wait_for(lambda: "FAIL busy is blocked" in inbox.read_text(), 90, "the message", seen=inbox.read_text)

@@ -158,7 +158,7 @@ def test_blocking_and_unblocking_are_logged_and_a_blocked_supervisor_applies_the
     db1, db2, db3 = site.hosts
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
     for host in (db1, db2):
-        host.do("polity service add busy")
+        host.do("polity service add busy --fence none")
     db1.do("systemctl stop busy")
     wait_for_problem(site, "busy is blocked")
     wait_for_log(db3, "busy", "db1     blocked since then")

@@ -16,7 +16,8 @@ class Unreserved(MachineScenario):
         add = f"polity service add srv.mount --role {self.role} --fence watchdog --lease {self.lease_s}"
         for machine in self.site.machines:
             machine.do("echo '/dev/vdb /srv ext4 noauto 0 0' >>/etc/fstab; systemctl daemon-reload")
-            assert _WARNING in machine.do(f"{add} --timeout 30")
+            assert _WARNING in machine.do(f"{add} --timeout 30 --dry-run || true")
+            machine.do(f"{add} --timeout 30 --never-paused")
         self.settle()
 
     def finish(self) -> str:

@@ -309,9 +309,8 @@ def wrong_settings(trial: Mirror) -> None:
     machine.do("drbdsetup disk-options 0 --fencing=dont-care")
     trial.expect_status("runs r0 without `disk { fencing resource-and-stonith; }`")
     add = f"{recipe_pages.commands(trial.page, 'Set it up')[-1]} --lease {trial.lease_s} --timeout 60"
-    assert "neither fencing nor a quorum" in machine.do(add.replace("--fence disk", "--fence manual"))
-    trial.expect_status("neither fencing nor a quorum")
-    assert "drbdadm adjust r0" in machine.do(f"! {add}")
+    assert "neither fencing nor a quorum" in machine.do("! " + add.replace("--fence disk", "--fence manual"))
+    assert "drbdadm adjust r0" in machine.do("polity doctor || true")
     machine.do(f"drbdadm adjust r0; {add}; sync")
 
 

@@ -77,7 +77,7 @@ class SAN(PostgreSQL):
         """Returns the recipe's `service add` command, with this fence."""
         line = self.adapted(recipe_pages.commands(self.page, "Set it up")[-1])
         line = line.replace("--fence disk", f"--fence {fence}")
-        return f"{line} --lease {self.lease_s} --timeout 60"
+        return f"{line} --lease {self.lease_s} --timeout 60 --never-paused"
 
     def add(self, machine: Machine, fence: str = "disk") -> str:
         return machine.do(f"{self.add_command(fence)}; sync")

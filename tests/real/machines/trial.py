@@ -51,7 +51,7 @@ class MachineScenario:
         for line in lines:
             line = self.adapted(line)
             is_add = line.startswith("polity service add")
-            machine.do(f"{line} --lease {self.lease_s} --timeout 30" if is_add else line)
+            machine.do(f"{line} --lease {self.lease_s} --timeout 30 --never-paused" if is_add else line)
         machine.do("sync")
 
     def adapted(self, line: str) -> str:

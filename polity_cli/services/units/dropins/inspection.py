@@ -89,7 +89,7 @@ def inspect(
                 repeat,
             )
     yield from resource_problems(definition, states)
-    # `add` only warns about a container's restart policy here, so this is not an error either.
+    # `add` accepts a container's restart policy for an existing plain service, so this is no error either.
     if definition.is_plain:
         for unit, state in states.items():
             for problem in kind_of(unit, state).auto_start_problems(definition, state):
@@ -120,7 +120,6 @@ def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
         return
     with suppress(Unfit, OSError):  # most disks do not support fencing
         storage = storage_of(definition)
-        yield from storage.problems_without_fence()
         if definition.mounts and storage.is_fenced():
             text = (
                 "the disk is still fenced by --fence disk, so it may reject writes from this node, which "

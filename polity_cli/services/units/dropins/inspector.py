@@ -11,6 +11,7 @@ from polity_cli.errors import Unfit
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.dropins.accounts import account_ids
+from polity_cli.services.units.dropins.dangers import dangers_of
 from polity_cli.services.units.dropins.data_disks import DataDisk
 from polity_cli.services.units.dropins.repair import Repair
 from polity_cli.services.units.managed_service import ManagedService
@@ -23,7 +24,7 @@ from polity_cli.system.threads import start_thread
 _INSPECTION_INTERVAL_S = 120.0
 """The interval between inspections, unless systemd reloads.
 
-Each one starts about five processes, and more if the service has a disk.
+Each one starts about ten processes, and more if the service has a disk.
 """
 _PROBLEM_INTERVAL_S = 15.0
 """The interval while there is a problem. It is shorter, because not every fix involves a reload."""
@@ -92,7 +93,11 @@ class ServiceInspector:
                     self._wakeup.wake()
                     return self._findings.problems
                 states = inspection.look(self._definition.units)
-            return (*inspection.inspect(self._service, self._definition, states), *self._repair.problems)
+            return (
+                *inspection.inspect(self._service, self._definition, states),
+                *(danger.problem for danger in dangers_of(self._definition, states)),
+                *self._repair.problems,
+            )
         except (Unfit, OSError, ValueError) as error:
             # A failed inspection does not show that the earlier problems are fixed, so keep them.
             failure = ServiceProblem(

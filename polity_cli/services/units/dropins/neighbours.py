@@ -1,13 +1,14 @@
 """Finds the dependencies and dependents of a managed service that would not move with it."""
 
-import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from polity_cli.errors import Unfit
 from polity_cli.services.units.definition import Definition, is_mount
 from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.dropins.ordering import Ordering
+from polity_cli.services.units.managed_service import services_with
 from polity_cli.services.units.resources import disks
 from polity_cli.services.units.resources.engines import DOCKER
 from polity_cli.services.units.resources.kinds.registry import kind_of
@@ -15,7 +16,6 @@ from polity_cli.services.units.resources.mounts import Mount, is_system_mount_po
 from polity_cli.services.units.resources.parts import parts_of
 from polity_cli.services.units.resources.states import is_task
 from polity_cli.system import systemd
-from polity_cli.system.manual import manual_page
 from polity_cli.system.systemd import LoadState, ServiceType, State
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
@@ -23,9 +23,11 @@ _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
 _REORDER_HINT = (
     "first correct its After= and Before= settings, which conflict with the order of the listed units"
 )
+_CLUSTER_FILE_SYSTEMS = ("gfs2", "ocfs2")
+"""Several nodes can mount one disk with these."""
 _PROPERTIES = (
     *("Type", "RemainAfterExit", "Where", "LoadState", "DefaultDependencies", "ExecStop", "ExecStopPost"),
-    "FragmentPath",
+    *("FragmentPath", "What"),
     *_NEEDS,
     *_NEEDED_BY,
 )
@@ -47,33 +49,63 @@ class _RelatedUnit(NamedTuple):
 def advice_on_unmanaged_neighbours(
     definition: Definition, states: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
-    """Yield advice on each unit, disk layer and container that does not move with the role. Raises Unfit.
+    """Yield advice on each unit and container that does not move with the role. Raises Unfit.
 
     `states` describes the service's units. The supervisor's `options` are included in the suggested commands.
     """
     parts = [part for state in states.values() for part in parts_of(state)]
-    moving = systemd.closure({*definition.units, *parts}, ["BoundBy"], _PROPERTIES)
+    moving = _moving_units(states)
     yield from _advice_on_dependencies(definition, moving, options)
     yield from _advice_on_dependents(definition, moving, parts, options)
-    yield from _advice_on_layers(definition, states)
     for unit, state in states.items():
         for problem in kind_of(unit, state).auto_start_problems(definition, state):
             yield Advice(problem.text, problem.hint)
+
+
+def _moving_units(states: Mapping[str, State]) -> dict[str, State]:
+    parts = [part for state in states.values() for part in parts_of(state)]
+    return systemd.closure({*states, *parts}, ["BoundBy"], _PROPERTIES)
+
+
+def unlisted_disks(definition: Definition, states: Mapping[str, State]) -> Iterator[tuple[str, str]]:
+    """Yield each mount that two nodes would damage and that does not move, with the unit that needs it.
+
+    Raises Unfit.
+    """
+    for name, state, resource in _reachable_units(_moving_units(states), _NEEDS):
+        if name not in definition.local and _is_unmanaged_disk(name, state, definition):
+            yield name, resource
+
+
+def _is_unmanaged_disk(name: str, state: State, definition: Definition) -> bool:
+    if not is_mount(name) or state["Type"] in _CLUSTER_FILE_SYSTEMS:
+        return False
+    if set(services_with(name)) - set(services_with(*definition.units)):  # another role guards it
+        return False
+    try:
+        return Mount.of(name).has_disk or bool(disks.pools_below(name))
+    except Unfit:  # it was mounted by hand, and has no files
+        return state["What"].startswith("/dev/")
+
+
+def how_to_list_mount(name: str, definition: Definition, options: Sequence[str]) -> str:
+    """Return the advice for adding a mount that a resource needs to the service. Raises Unfit."""
+    units = _units_with(name, definition, is_needed=True)
+    return f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER_HINT
 
 
 def _advice_on_dependencies(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
     for name, state, resource in _reachable_units(moving, _NEEDS):
+        if name in definition.local or _is_unmanaged_disk(
+            name, state, definition
+        ):  # `dangers.py` reports a disk
+            continue
         if is_mount(name):
-            units = _units_with(name, definition, is_needed=True)
-            remedy = (
-                f"run {_add_command(units, _with_fence(definition, options))}" if units else _REORDER_HINT
-            )
             yield Advice(
-                f"{resource} needs {name}, which stays mounted when the role moves. If the nodes share that "
-                "disk, this can destroy it",
-                f"for a shared disk, {remedy}",
+                f"{resource} needs {name}, which stays mounted when the role moves",
+                f"if only one node may mount it, {how_to_list_mount(name, definition, options)}",
             )
         elif _leaves_state(name, state) and (units := _units_with(name, definition, is_needed=True)):
             yield Advice(
@@ -136,24 +168,6 @@ def _units_with(name: str, definition: Definition, *, is_needed: bool) -> Sequen
         if ordering.refusal(definition._replace(units=order)) is None:
             return order
     return ()
-
-
-def _advice_on_layers(definition: Definition, states: Mapping[str, State]) -> Iterator[Advice]:
-    """Yield advice on each storage layer below the mounts that no resource's stop command seems to close."""
-    stop_commands = " ".join(
-        states[unit][key] for unit in definition.before_mounts for key in ("ExecStop", "ExecStopPost")
-    )
-    for unit in definition.mounts:
-        for layer in disks.pools_below(unit) + disks.layers_below(Mount.of(unit).device):
-            if not re.search(layer.kind.programs, stop_commands):
-                sample = layer.kind.sample
-                resource = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
-                yield Advice(
-                    f"{unit} is on the {layer.kind.title} {layer.name}, which stays active when the role "
-                    "moves",
-                    f'if the nodes share it, list {resource} before the mount. See "LVM and LUKS" in '
-                    f"{manual_page('reference/storage.md')}",
-                )
 
 
 def _with_fence(definition: Definition, options: Sequence[str]) -> Sequence[str]:

@@ -1,13 +1,12 @@
 """Validates and tests `--fence disk`, and unfences the disk when the last node stops using that fence."""
 
 import os
-from contextlib import suppress
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.retirement import silent_nodes
 from polity_cli.core.wire.fence import Fence
-from polity_cli.errors import PolityError, StillWorking, Unfit
+from polity_cli.errors import PolityError, StillWorking
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
@@ -25,7 +24,7 @@ def admit(node: str, before: Definition, after: Definition) -> list[str]:
     Return warnings.
     """
     if after.fence != Fence.DISK:
-        return _risks_without_fence(after)
+        return []
     if (before.fence, before.disk_layers) == (after.fence, after.disk_layers):
         return []
     if os.geteuid():
@@ -36,14 +35,6 @@ def admit(node: str, before: Definition, after: Definition) -> list[str]:
             "a node with another fence may be unable to take over, so run this command on every node"
         )
     return warnings
-
-
-def _risks_without_fence(definition: Definition) -> list[str]:
-    with suppress(Unfit):
-        return [
-            f"{problem.text}; {problem.hint}" for problem in storage_of(definition).problems_without_fence()
-        ]
-    return []
 
 
 def leave(command: SupervisorCommand, definition: Definition, *, had_fence: bool) -> str:

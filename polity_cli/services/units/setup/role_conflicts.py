@@ -1,4 +1,4 @@
-"""Checks that no job uses the role of a new service, and that no other role uses its disk or address."""
+"""Checks that no job uses the role of a new service, and that no other role has its resources."""
 
 import os
 from collections.abc import Collection, Iterator, Mapping
@@ -68,8 +68,39 @@ def check(session: Session, service: ManagedService, definition: Definition, dea
     return warnings
 
 
+def check_default_role(session: Session, definition: Definition, deadline: Deadline) -> None:
+    """Raise BadInput if a new role that polity has named has a unit of another role. Raises PolityError.
+
+    The name depends on the order of the units, so this is probably the same service. With --role, the user
+    can run the same units as separate services.
+    """
+    role = session.name_of(definition.role, deadline=deadline)
+    services = managed_services_by_role(read_reports(session))
+    if role not in services:
+        check_units(definition, services)
+
+
+def check_units(definition: Definition, services: Mapping[str, Mapping[str, WorkReport]]) -> None:
+    """Raise BadInput if one of these services has one of the definition's service units."""
+    for role, works in services.items():
+        members = {member for work in works.values() for member in work.members}
+        if shared := [unit for unit in definition.services if unit in members]:
+            raise BadInput(
+                f"the role {role} on {', '.join(works)} already has {', '.join(shared)}. Under the second "
+                f"role {definition.role}, it would run on two nodes",
+                hint="if this is the same service, run the command that `polity export` shows on "
+                f"{next(iter(works))}. If it is a separate one, add "
+                f"{shell_option('--role', definition.role)}",
+            )
+
+
 def check_no_race(
-    session: Session, definition: Definition, known: Collection[str], deadline: Deadline
+    session: Session,
+    definition: Definition,
+    known: Collection[str],
+    deadline: Deadline,
+    *,
+    is_new_default_role: bool,
 ) -> None:
     """Raise Unfit if another role has added one of the new resources since `check`. Raises PolityError.
 
@@ -79,8 +110,11 @@ def check_no_race(
     role = session.name_of(definition.role, deadline=deadline)
     reports = read_reports(session, fresh_s=None, deadline=deadline)
     reports.pop(session.node, None)
+    services = managed_services_by_role(reports)
     try:
-        list(check_resources(_report_of(role, definition), managed_services_by_role(reports), known))
+        list(check_resources(_report_of(role, definition), services, known))
+        if is_new_default_role and role not in services:
+            check_units(definition, services)
     except BadInput as error:
         raise Unfit(
             f"{definition.text} was added to {role}, but a conflicting service was added at the same "

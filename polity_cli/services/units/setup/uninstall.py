@@ -21,7 +21,7 @@ from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection, layout
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand, unit_named
 from polity_cli.services.units.resources.resources import Resources
-from polity_cli.services.units.setup import reloading, stopping
+from polity_cli.services.units.setup import reloading, removed_standby, stopping
 from polity_cli.services.units.setup.plan import runs_unguarded
 from polity_cli.services.units.setup.supervisor_state import blocked_error, session_for, state_of
 from polity_cli.services.units.supervisor import control
@@ -50,6 +50,13 @@ class Target(NamedTuple):
             return self.service.definition()
         return self.supervisor_command.definition(default_role=self.service.stem)
 
+    @property
+    def complete_command(self) -> SupervisorCommand:
+        """The supervisor's command with the role and the units, even if they had to be guessed."""
+        definition = self.definition
+        options = [option for option in self.supervisor_command.options if not option.startswith("--role=")]
+        return SupervisorCommand(["polity"], [f"--role={definition.role}", *options], list(definition.units))
+
 
 def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     """Return the service with this role or resource, and the canonical form of `name`. Raises PolityError."""
@@ -69,6 +76,15 @@ def find(name: str, *, as_root: bool) -> tuple[Target | None, str]:
     ):
         target = Target.of(ManagedService.of(name))
     return target, name
+
+
+def find_guarded(*names: str) -> Target | None:
+    """Return a removed service that has one of these names, if its units are still guarded here."""
+    for guards in removed_standby.all_guards():
+        target = Target(ManagedService.named_after(guards.definition), guards.supervisor_command)
+        if any(_match_target(name, [target]) for name in names):
+            return target
+    return None
 
 
 def _match_target(name: str, targets: list[Target]) -> Target | None:
@@ -127,8 +143,15 @@ def check_last_node(session: Session, role: str, deadline: Deadline) -> None:
         )
 
 
+def plan(target: Target, *, keeps_running: bool) -> FileChanges:
+    """Return the changes that `remove` makes to the service's files."""
+    if keeps_running:
+        return layout.plan(target.service, {})
+    return removed_standby.plan(target.service, target.complete_command)
+
+
 def remove(target: Target, *, keeps_running: bool) -> None:
-    """Stop managing the resources, and stop them unless `keeps_running` is set.
+    """Stop managing the resources, and unless `keeps_running` is set, stop them and leave them guarded.
 
     The tombstone is kept. Raises PolityError.
     """
@@ -140,7 +163,7 @@ def remove(target: Target, *, keeps_running: bool) -> None:
         stopping.stop_supervisor(service, reasons.REMOVED)
     if has_file:
         apply(FileChanges({service.tombstone: command_line(service.command())}, []))
-    _delete(service)
+    _delete(service, plan(target, keeps_running=keeps_running))
     if not (keeps_running or has_file) and (
         remaining := stopping.stop_resources(Resources(service, target.definition))
     ):
@@ -164,10 +187,10 @@ def let_go(service: ManagedService) -> None:
         )
 
 
-def _delete(service: ManagedService) -> None:
+def _delete(service: ManagedService, changes: FileChanges) -> None:
     if os.path.exists(service.supervisor_file):
         systemd.systemctl("disable", "--no-reload", "--", service.supervisor)
-    remove_service(service, layout.plan(service, {}))
+    remove_service(service, changes)
 
 
 def remove_service(service: ManagedService, changes: FileChanges) -> None:
@@ -218,5 +241,5 @@ def settle(service: ManagedService, definition: Definition) -> None:
         earlier = Target.of(other).definition
         if other == service or earlier.role == definition.role or earlier.has_any_of(*definition.resources):
             if other not in ManagedService.all():
-                _delete(other)
+                _delete(other, layout.plan(other, {}))
             delete_tombstone(other)

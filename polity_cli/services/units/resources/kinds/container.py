@@ -80,6 +80,11 @@ class ContainerKind(ServiceKind):
     def _can_be_undone(self, state: State) -> bool:
         return self._workload(state) is not None or super()._can_be_undone(state)
 
+    def needs_fence(self, state: State) -> bool:
+        # The engine's name alone may be part of another program's name, such as docker-exporter.
+        starts_container = self._workload(state) is not None or STARTS_CONTAINER.search(state["ExecStart"])
+        return bool(starts_container) or super().needs_fence(state)
+
     def may_outlive_processes(self, state: State) -> bool:
         return True
 

@@ -30,6 +30,9 @@ class EngineKind(ServiceKind):
         )
         yield from super().caveats(definition, state)
 
+    def needs_fence(self, state: State) -> bool:
+        return True
+
     def may_outlive_processes(self, state: State) -> bool:
         return True
 

@@ -90,12 +90,21 @@ class ResourceKind(ABC):
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         """Yield warnings about what polity cannot guarantee for the unit."""
-        if not definition.fences(self.name) and self.may_outlive_processes(state):
+        is_danger = definition.fence is None and self.needs_fence(state)  # see `dropins/dangers.py`
+        if not (is_danger or definition.fences(self.name)) and self.may_outlive_processes(state):
             yield (
                 f"killing the processes of {self.name} may not be enough to stop it. If this node is "
                 "partitioned and cannot stop it in time, it will be active on two nodes. Use --fence "
                 "watchdog or --fence manual to prevent that"
             )
+
+    def needs_fence(self, state: State) -> bool:
+        """Return whether the resource is known to outlive its processes, unlike `may_outlive_processes`."""
+        return False
+
+    def is_never_undone(self, state: State) -> bool:
+        """Return whether nothing would stop what the unit starts outside its own processes."""
+        return False
 
     @abstractmethod
     def may_outlive_processes(self, state: State) -> bool:

@@ -79,11 +79,19 @@ class ServiceKind(ResourceKind):
         return program[1] if program else ""
 
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
-        if state["Type"] == ServiceType.ONESHOT and not self._can_be_undone(state):
-            yield f"{self.name} has no ExecStop=, so its changes are not undone when the role moves"
         yield from super().caveats(definition, state)
         if state["OnFailure"]:
             yield f"OnFailure= of {self.name} may not run any more, because polity handles its failures"
+
+    def needs_fence(self, state: State) -> bool:
+        return state["Type"] == ServiceType.ONESHOT and self._can_be_undone(state)
+
+    def is_never_undone(self, state: State) -> bool:
+        if state["Type"] != ServiceType.ONESHOT or self._can_be_undone(state):
+            return False
+        # A unit that only groups others, such as Debian's postfix.service, runs true(1).
+        commands = systemd.commands_in(state["ExecStart"])
+        return not all(re.fullmatch(r"(\S*/)?true", command.line) for command in commands)
 
     def _can_be_undone(self, state: State) -> bool:
         return bool(state["ExecStop"] or state["ExecStopPost"])

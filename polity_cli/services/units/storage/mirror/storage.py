@@ -113,7 +113,8 @@ class MirrorStorage(Storage):
                     Effect.DOUBTFUL,
                     f"DRBD's resource {resource.name} has neither fencing nor a quorum, so a stale copy can "
                     "take over, and confirmed writes are then lost",
-                    "use --fence disk on each node; `polity service add` prints the settings that DRBD needs",
+                    "use --fence disk on each node; `polity service add` prints the settings that DRBD "
+                    "needs. To keep another fence, set up DRBD's own `fencing` or `quorum`",
                 )
 
     def prove_refusal(self, node: str) -> list[str]:
