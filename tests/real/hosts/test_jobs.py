@@ -122,17 +122,18 @@ def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
     db1, db2, db3 = site.hosts
     value = "s3cret %n $HOME \\ '\"\n"
     for host in (db1, db2):
-        script = '#!/bin/sh\nprintf %s "$WORD" >/tmp/received; ps axww >/tmp/processes\n'
+        script = '#!/bin/sh\nprintf %s "$WORD" >/opt/notes/received; ps axww >/opt/notes/processes\n'
         host.install("/usr/local/bin/note", script, mode=0o755)
+        host.do("install -d -o daemon /opt/notes")
     add = f"polity job add note {NEVER} --user daemon --env WORD={shlex.quote(value)} -- note"
     assert "s3cret" not in db1.do(add)
     db2.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
     assert ("note", "differs") not in problems(db3)
 
     def run_and_search(host: Host) -> str:
-        host.do("rm -f /tmp/received; polity job run note")
-        assert host.read("/tmp/received") == value
-        search = f"setpriv --reuid=nobody grep -rls s3cret {UNITS} /tmp/processes"
+        host.do("rm -f /opt/notes/received; polity job run note")
+        assert host.read("/opt/notes/received") == value
+        search = f"setpriv --reuid=nobody grep -rls s3cret {UNITS} /opt/notes/processes"
         show = "systemctl show polity-job@note polity-job-manual@note"
         return host.run(f"{search}; {show} | grep s3cret").stdout
 

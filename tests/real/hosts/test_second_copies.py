@@ -72,7 +72,7 @@ def test_a_removed_standby_starts_nothing_until_no_node_has_the_service(site):
     repeated = answer(db2, "service remove var-data.mount")
     assert (repeated["outcome"], repeated["guarded"], repeated["files"]) == ("not_tied", True, [])
 
-    assert "standby" in db2.do(add)
+    assert "standing by" in db2.do(add)
     db2.do("polity service remove pg")
     assert (answer(db1, "service remove pg")["guarded"], drop_ins(db1)) == (False, [])
     assert (answer(db2, "service remove pg")["outcome"], drop_ins(db2)) == ("removed", [])

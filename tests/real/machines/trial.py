@@ -177,6 +177,7 @@ class MachineScenario:
         for machine in self.site.machines:
             assert not until(machine.look, machine.name)["work"], f"{machine.name} works during a pause"
         self.site.on_both(self.remove)
+        self.site.on_both(self.remove)  # frees the units of the machine that was first
         self.site.polity(f"resume {self.role}")
         self.check()
         return "never on both machines"
