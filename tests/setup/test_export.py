@@ -51,6 +51,7 @@ OF_SERVICES = {
     "--lease": st.sampled_from(["3", "10", "1m"]),
     "--stop-timeout": SECONDS,
     "--restarts": st.sampled_from(["0", "3"]),
+    "--local": WORD,
     "--prefer": st.sampled_from(["db1", "-n'ü"]),
     **LOCATION,
 }
@@ -98,6 +99,7 @@ def service_lines(draw, number):
         words.append(f"--role={draw(ROLE)}s{number}")
     if draw(st.booleans()):
         words += [f"--health-cmd={draw(TEXT)}x{draw(TEXT)}", *draw(options(OF_CHECKS))]
+    words += draw(st.sampled_from([[], ["--never-paused"]]))
     return ["service", "add", *words, *draw(options(OF_SERVICES)), "--", *units]
 
 
@@ -175,7 +177,7 @@ def test_the_generated_commands_include_every_option():
     with open(__file__, encoding="utf-8") as file:
         generators = file.read().partition("@pytest.fixture")[0]
     names = {name for command in (service_add, job_add) for param in command.params for name in param.opts}
-    not_stored = {"--json", "--dry-run", "--timeout", "--drop", "--verbose"}
+    not_stored = {"--json", "--dry-run", "--timeout", "--drop", "--verbose", "--env-file"}
     assert [name for name in names - not_stored if name.startswith("--") and name not in generators] == []
 
 

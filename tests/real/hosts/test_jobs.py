@@ -142,7 +142,7 @@ def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
         db1.do("polity export >/tmp/script; grep -q s3cret /tmp/script && stat -c %a /tmp/script") == "600\n"
     )
     assert "ExecStart" in run_and_search(db2)
-    db2.do("polity upgrade")
+    db2.do("polity upgrade; polity job upgrade")
     restart_agent(site, db2)
     assert run_and_search(db2) == ""
     assert ("note", "differs") not in problems(db3)

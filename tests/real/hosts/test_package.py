@@ -122,7 +122,7 @@ def test_an_edited_conffile_survives_upgrades(package, former_package):
 
 @pytest.mark.release
 def test_a_purge_deletes_jobs_but_not_their_drop_ins(package):
-    job = "cd /etc/systemd/system; touch polity-job@a.timer"
+    job = "cd /etc/systemd/system; touch polity-job@a.timer polity-job@a.env-1 polity-job@a.env-1.hashes"
     job += "; mkdir polity-job@a.service.d; touch polity-job@a.service.d/own.conf"
     copy = "mkdir polity-job-manual@a.service.d; touch polity-job-manual@a.service.d/zz-polity.conf"
     assert apart(f"install {package}; {job}; {copy}; purge; ls -d polity-job*") == "polity-job@a.service.d\n"

@@ -58,7 +58,7 @@ def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, t
         host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
     for host in debian.hosts:
         host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
-        host.do("polity job add batch --at '0 0 29 2 *' -- work")
+        host.do("polity job add batch --at '0 0 29 2 *' --env WORD=s3cret -- work")
     (starts := debian.shared / "starts").touch()
 
     def started():
@@ -79,6 +79,8 @@ def test_a_service_a_job_and_a_lock_of_the_latest_release_keep_running(debian, t
         for host in debian.hosts:
             host.do(upgrade, timeout_s=INSTALLS_S)
             assert host.do("polity --version") == f"polity {__version__}\n"
+            assert "s3cret" not in host.do("systemctl cat polity-job@batch polity-job-manual@batch")
+            assert "--env WORD=s3cret" in host.do("polity export")
             db3.do(f"polity elect after-{host.name} --timeout 60")
             connection.sendall(b"?")
             assert connection.recv(1) == b"?"

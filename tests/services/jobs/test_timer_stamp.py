@@ -32,7 +32,7 @@ def stamp(tmp_path, monkeypatch):
 
 
 def add(job):
-    install.add(UNITS, install.plan(UNITS.files(job, ["/usr/bin/polity"])), catches_up=job.catches_up)
+    install.add(UNITS, install.plan(UNITS, job, ["/usr/bin/polity"]), catches_up=job.catches_up)
 
 
 @pytest.mark.parametrize(

@@ -490,8 +490,10 @@ class Draw:
         """Starts work that a later `add` adopts."""
         machines = self._view.machines.values()
         used = {member for machine in machines for member in (*machine.managed, *machine.running)}
+        node = self._node()
+        used |= self._view.machines[node].removed
         units = self._one(lines[0] for lines in UNITS.values() if lines[0] and used.isdisjoint(lines[0]))
-        return Action("start untied", self._node(), ("systemctl", "start", *units), target=units[-1])
+        return Action("start untied", node, ("systemctl", "start", *units), target=units[-1])
 
     def _crash(self) -> Action:
         role = self._role()

@@ -59,7 +59,8 @@ def machine_of(host: Host) -> Machine:
     supervisors = filter(None, map(_command_of, units.glob("polity-service@*.service")))
     jobs = {role: _command_of(units / f"polity-job@{role}.service") for role in JOBS}
     folders = units, root / "usr/local/lib/systemd/system"
-    drop_ins = chain(*(folder.glob("*.d/zz-polity.conf") for folder in folders))
+    drop_ins = set(chain(*(folder.glob("*.d/zz-polity.conf") for folder in folders)))
+    of_removals = {path for path in drop_ins if read(path).startswith("# Written by `polity service remove`")}
     running = running_on(host)
     servers = running.keys() & SERVICES
     runs_cold_backup = bool(glob(f"{host.cgroup}/system.slice/**/polity-job*{COLD}*", recursive=True))
@@ -67,7 +68,8 @@ def machine_of(host: Host) -> Machine:
         running=running,
         services={re.search(r"--role=(\w+)", text)[1]: Line.of(shlex.split(text)) for text in supervisors},
         jobs={role: command for role, command in jobs.items() if command},
-        guarded=frozenset(path.parent.stem for path in drop_ins),
+        guarded=frozenset(path.parent.stem for path in drop_ins - of_removals),
+        removed=frozenset(path.parent.stem for path in of_removals),
         broken=frozenset(unit for unit in SERVICES if (root / f"var/broken-{unit}").exists()),
         job_runs=tuple(read(root / "var/job-runs").split()),
         options=_options_of(root),

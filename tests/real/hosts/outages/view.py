@@ -87,7 +87,9 @@ class Machine(NamedTuple):
     jobs: dict[str, str]
     """The command of each job's unit."""
     guarded: frozenset[str] = frozenset()
-    """The units that have a drop-in of polity."""
+    """The units that have the drop-in of a managed service."""
+    removed: frozenset[str] = frozenset()
+    """The units that `service remove` keeps from starting, because another node had them."""
     broken: frozenset[str] = frozenset()
     """The services that fail to start."""
     job_runs: tuple[str, ...] = ()
