@@ -101,7 +101,7 @@ def test_a_renamed_or_silent_service_keeps_the_guards_and_an_emergency_frees_the
     assert ("no quorum" in said, "systemctl disable web.service" in said) == (True, True)
     assert drop_ins(db2) == []
     db1.do("polity service remove shop --force")
-    wait_for(lambda: not db2.run("polity forget shop").returncode, 60, "db2 to return")
+    wait_for(lambda: not db2.run("polity roles").returncode, 60, "db2 to return")
 
 
 def test_an_unlisted_disk_is_refused_unless_it_is_local(site):
