@@ -73,7 +73,9 @@ def test_add_refuses_what_another_role_or_a_job_already_uses(site):
         assert (done.returncode, complaint in done.stderr) == (2, True), done
     db1.do("polity job remove helper")
     db3.do("mkfs.ext4 -qF /run/shared/db3.img")
-    assert answer(db3, LINE)["outcome"] == "running", "a separate disk with the same mount point"
+    assert answer(db3, f"{LINE} --role pg")["outcome"] == "running", (
+        "a separate disk with the same mount point"
+    )
     db3.do("polity service remove pg")
     assert db3.do(f"find {UNITS} {FALLBACK_UNIT_FOLDER} -name 'zz-polity*'") == ""
 
