@@ -3,8 +3,7 @@
 from collections.abc import Collection
 
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_option
-from polity_cli.core.consensus.shell import shell_word as shell_word
+from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.tenure import PAUSED, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import Node
@@ -163,8 +162,7 @@ def why_vacant(role: str) -> str:
     """Return the hint for a vacant role.
 
     It never suggests `polity elect`, which would lock out a job or a service. Any role might belong to one:
-    older versions do not record a role's use, and neither does a `polity run` process that has not started
-    yet.
+    a `polity run` process records its role's use only once it has started.
     """
     log = f"`polity log {shell_word(role)}`"
     return f"a job or a service holds its role only while it runs; {log} shows why it is vacant"

@@ -186,7 +186,7 @@ job = Job("backup", ("true",), nightly, since=1 << 30, env=json.loads(sys.argv[1
 options = getattr(inventory.report_of(job), "options", None) if hasattr(inventory, "report_of") else None
 print(json.dumps([unit_files.JobUnits.of("backup").files(job, ["/usr/bin/polity"]), options]))
 """
-WITH_ENV = releases.RELEASES[releases.RELEASES.index(releases.BEFORE_PINS) + 1 :]
+WITH_ENV = releases.RELEASES[releases.RELEASES.index(releases.V0_1_0) + 1 :]
 
 
 @pytest.mark.slow
