@@ -89,7 +89,7 @@ def check_upgrade(site, python, upgrade):
         host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
     for host in site.hosts:
         host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
-        host.do("polity job add batch --at '0 0 29 2 *' -- work")
+        host.do("polity job add batch --at '0 0 29 2 *' --env WORD=s3cret -- work")
     (starts := site.shared / "starts").touch()
 
     def started():
@@ -109,6 +109,8 @@ def check_upgrade(site, python, upgrade):
         for host in site.hosts:
             host.do(upgrade, timeout_s=INSTALLS_S)
             assert host.do("polity --version") == f"polity {__version__}\n"
+            assert "s3cret" not in host.do("systemctl cat polity-job@batch polity-job-manual@batch")
+            assert "--env WORD=s3cret" in host.do("polity export")
             db3.do(f"polity elect after-{host.name} --timeout 60")
             connection.sendall(b"?")
             assert connection.recv(1) == b"?"
