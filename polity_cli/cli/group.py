@@ -18,7 +18,7 @@ SECTIONS = {
     "Locks, jobs and services": ("run", "job", "service", "slots"),
     "Monitoring": ("status", "doctor", "roles", "members", "log", "watch", "notify", "metrics"),
     "Maintenance": ("drain", "undrain", "rebalance", "pin", "unpin", "pause", "resume", "clear", "forget"),
-    "Setting up": ("demo", "init", "join", "export", "upgrade"),
+    "Setting up": ("demo", "init", "join", "export", "upgrade", "protect", "rotate-key"),
     "Advanced commands": ("voters", "guard", "serf-config", "found", "succeed", "dissolve"),
 }
 COMMANDS = tuple(name for names in SECTIONS.values() for name in names)
@@ -44,7 +44,7 @@ _FOLDERS = {
     ),
     "runs": ("run", "slots"),
     "services": ("service",),
-    "setup": ("agent", "demo", "export", "init", "join", "serf_config"),
+    "setup": ("agent", "demo", "export", "init", "join", "protect", "rotate_key", "serf_config"),
 }
 """The commands in each subpackage. The module and the function are named after the command, with _ for -."""
 

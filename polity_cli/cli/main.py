@@ -26,7 +26,7 @@ with collector_paused():
     from polity_cli.system.signals import handle_stop_signals, wake_main_thread_on_signals
 
 _NOT_FOUND = 127
-_LINUX_COMMANDS = ("agent", "demo", "init", "job", "join", "run", "service", "upgrade")
+_LINUX_COMMANDS = ("agent", "demo", "init", "job", "join", "protect", "run", "service", "upgrade")
 """These start or supervise processes, so they are refused before they can fail halfway."""
 
 

@@ -24,7 +24,13 @@ from polity_cli.doctor.agent_process import check_agent_process, other_agent_use
 from polity_cli.doctor.agent_version import check_agent_version
 from polity_cli.doctor.configuration import check_http, check_reloaded
 from polity_cli.doctor.direct import check_direct
-from polity_cli.doctor.exposure import check_encryption, check_tags_file
+from polity_cli.doctor.exposure import (
+    UNREAD_TOKEN_HINT,
+    check_encryption,
+    check_rpc_token,
+    check_secrets,
+    check_tags_file,
+)
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.doctor.handlers import check_handlers
 from polity_cli.doctor.holders import check_holders
@@ -45,7 +51,14 @@ from polity_cli.doctor.stop_order import check_stop_order
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.doctor.units import check_units
 from polity_cli.doctor.voter_list import check_voter_list
-from polity_cli.errors import BadConfiguration, BadInput, LedgerError, SerfError, SerfUnreachable
+from polity_cli.errors import (
+    BadConfiguration,
+    BadInput,
+    LedgerError,
+    SerfAuthError,
+    SerfError,
+    SerfUnreachable,
+)
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
@@ -109,7 +122,10 @@ def _check_absent_serf(settings: Settings, error: SerfError) -> Iterator[Finding
     config = read_serf_config(settings.rpc_addr)
     is_configured = (config.text("rpc_addr") or DEFAULT_RPC_ADDR) == settings.rpc_addr
     if not (isinstance(error, SerfUnreachable) and is_configured):
-        yield Finding("serf", FAIL, str(error), error.hint)
+        is_unread = isinstance(error, SerfAuthError) and settings.rpc_auth == config.text("rpc_auth")
+        yield Finding(
+            "serf", FAIL, str(error), UNREAD_TOKEN_HINT if is_unread and is_configured else error.hint
+        )
         return
     if clone_error := suspected_clone_error(settings, config):
         causes = [Finding("machine", FAIL, str(clone_error), clone_error.hint)]
@@ -150,7 +166,9 @@ def _check_cluster(settings: Settings, serf: SerfClient, agent_user: str | None)
         yield from check_stop_order(settings.rpc_addr, me, others)
     if me:
         yield from check_encryption(settings, serf, me.addr)
+    yield from check_rpc_token(settings, config, node)
     yield from check_tags_file(settings, config)
+    yield from check_secrets(settings, config)
     votes = tags.get(settings.namespace) == VOTER_TAG
     yield _check_tag(settings, node, members)
     ledger_findings = list(check_ledger(settings, node, votes, agent_user))

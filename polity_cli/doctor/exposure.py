@@ -1,4 +1,4 @@
-"""Checks whether Serf reveals the agent's token, with which anyone can move roles."""
+"""Checks whether strangers can use Serf, or read a secret with which they could move roles."""
 
 import grp
 import os
@@ -14,7 +14,59 @@ from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.endpoint import tag_name
 from polity_cli.doctor.finding import WARN, Finding
 from polity_cli.serf.client import SerfClient
-from polity_cli.serf.config import SerfConfig
+from polity_cli.serf.config import COMMAND_LINE, SerfConfig
+
+UNREAD_TOKEN_HINT = (
+    "Serf has not been restarted since its token was set. Run `polity protect` to finish that, or restart "
+    "Serf if you configure it yourself"
+)
+
+
+def check_rpc_token(settings: Settings, config: SerfConfig, node: str) -> Iterator[Finding]:
+    """Warn if a Serf agent that `polity init` or `polity join` has set up accepts every local user."""
+    own_file = config.sources.get(os.path.join(config.directory, "polity-node.json"), {})
+    if not settings.rpc_auth and own_file.get("node_name") == node:
+        yield Finding(
+            "rpc token",
+            WARN,
+            "Serf has no RPC token, so every local user can stop services and read the encryption key",
+            "run `polity protect` as root. It drains this node, and afterwards only root and the group "
+            "polity can use polity and Serf here",
+        )
+
+
+def check_secrets(settings: Settings, config: SerfConfig) -> Iterator[Finding]:
+    """Warn about each file with a secret that every user can read."""
+    notify, watch = settings.notify, settings.watch
+    paths = [settings.rpc_auth_file, config.text("keyring_file"), watch.secret_file if watch else None]
+    paths += [config.source_of("encrypt_key"), config.source_of("rpc_auth")]
+    paths += [notify.url_file, notify.heartbeat_url_file] if notify else []
+    for path in dict.fromkeys(paths):
+        if path and path != COMMAND_LINE and _can_all_read(path):
+            yield Finding(
+                "secrets",
+                WARN,
+                f"every local user can read the secret in {path}",
+                f"run `chmod o= {shlex.quote(path)}`, after you have given the file an owner or a group "
+                "that includes the programs that need it",
+            )
+    if notify and (notify.url or notify.heartbeat_url) and settings.config and _can_all_read(settings.config):
+        key = "url" if notify.url else "heartbeat_url"
+        yield Finding(
+            "secrets",
+            WARN,
+            f"every local user can read the {key} of [notify] in {settings.config}",
+            f"save the URL in a file that only the agent's user can read, replace {key} with {key}_file = "
+            '"FILE", and run `polity agent --reload`',
+        )
+
+
+def _can_all_read(path: str) -> bool:
+    real = Path(path).resolve()
+    with suppress(OSError):
+        is_reachable = all(folder.stat().st_mode & stat.S_IXOTH for folder in real.parents)
+        return is_reachable and bool(real.stat().st_mode & stat.S_IROTH)
+    return False
 
 
 def check_encryption(settings: Settings, serf: SerfClient, address: str) -> Iterator[Finding]:

@@ -28,13 +28,12 @@ def check_keys(serf: SerfClient) -> Iterator[Finding]:
     if len(answer.keys) == 1:
         yield Finding("keys", OK, "Serf has one key, the same on all nodes that are alive")
         return
-    # Serf does not report which key is in use, so the advice may repeat a step, which is harmless.
-    where, steps = "on all nodes that are alive", "`serf keys -use NEW && serf keys -remove OLD`"
+    where = "on all nodes that are alive"
     if any(count < answer.num_resp for count in answer.keys.values()):
-        where, steps = "and some nodes do not have all of them", f"`serf keys -install NEW`, then {steps}"
+        where = "and some nodes do not have all of them"
     yield Finding(
         "keys",
         WARN,
         f"a rotation of Serf's encryption key is not finished: there are {len(answer.keys)} keys, {where}",
-        f"`serf keys -list` shows them. When all nodes are alive and have a `keyring_file`, run {steps}",
+        "when all nodes are alive and have a `keyring_file`, run `polity rotate-key`",
     )

@@ -42,7 +42,7 @@ _TUNNEL_KINDS = (
 def missing_drop_ins(rpc_addr: str) -> dict[str, str]:
     """Return the drop-ins, by path, that `init` and `join` must write for the running Serf. Raises Unfit."""
     process = process_at(rpc_addr) if systemd.is_running() else None
-    unit = _service_of(process) if process else ""
+    unit = service_of(process) if process else ""
     if not unit:
         return {}
     earlier = _started_before(unit)
@@ -62,7 +62,7 @@ def check_stop_order(rpc_addr: str, me: Member, members: Sequence[Member]) -> It
     if ip_address(me.addr).is_loopback or (agent := systemd.find_unit(_AGENT)) is None:
         return
     process = process_at(rpc_addr)
-    unit = _service_of(process) if process else ""
+    unit = service_of(process) if process else ""
     if not (agent.pid or unit):
         return
     with suppress(Unfit):
@@ -99,7 +99,7 @@ def _check_serf_unit(unit: str, before_agent: Mapping[str, State]) -> Iterator[F
     yield Finding(_CHECK_NAME, WARN, f"a shutdown may stop {what} before polity, {_RISK}", advice)
 
 
-def _service_of(process: Path) -> str:
+def service_of(process: Path) -> str:
     """Return the system service of a process; "" if it has none, as in a login session or a container."""
     for line in read(f"{process}/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)

@@ -18,6 +18,7 @@ _LABELS = {
     "notify": "notifications",
     "polities": "other cluster",
     "record": "voter list",
+    "rpc token": "RPC token",
     "set back": "rolled-back ledger",
     "status": "serf",
     "succession": "failover",

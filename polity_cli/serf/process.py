@@ -13,8 +13,9 @@ from polity_cli.errors import BadInput
 from polity_cli.serf.connection import parse_address
 
 ALL_ADDRESSES = ("::", "0.0.0.0")
+_ESTABLISHED = "01"
 _LISTENING = {"tcp": "0A", "udp": "07"}
-"""The state code of a listening socket in /proc/net."""
+"""The state codes of a connected and of a listening socket in /proc/net."""
 
 
 class _Socket(NamedTuple):
@@ -56,6 +57,19 @@ def running_agents() -> Iterator[Path]:
                 yield process
 
 
+def clients_of(rpc_addr: str) -> list[Path]:
+    """Return the folder in /proc of each process that is connected to the agent. Only root sees them all."""
+    if (rpc := _rpc_socket(rpc_addr)) is None:
+        return []
+    links = set()
+    for _, _, remote, state, _, _, _, _, _, inode, *_ in _sockets("tcp"):
+        host, port = remote.split(":")
+        is_to_agent = int(port, 16) == rpc.port and rpc.host in (_decode_host(host), *ALL_ADDRESSES)
+        if state == _ESTABLISHED and is_to_agent:
+            links.add(f"socket:[{inode}]")
+    return [process for process in Path("/proc").glob("[0-9]*") if links & _descriptors(process)]
+
+
 def user_of(process: Path) -> int:
     """Return the effective user ID of the process with this folder in /proc. Raises OSError."""
     # The folder's owner is root for a process that has changed its user.
@@ -72,13 +86,17 @@ def _rpc_socket(rpc_addr: str) -> _Socket | None:
 
 
 def _listening(protocol: str) -> Iterator[_Socket]:
+    for _, local, _, state, _, _, _, uid, _, inode, *_ in _sockets(protocol):
+        if state == _LISTENING[protocol]:
+            host, port = local.split(":")
+            yield _Socket(_decode_host(host), int(port, 16), int(uid), f"socket:[{inode}]")
+
+
+def _sockets(protocol: str) -> Iterator[list[str]]:
+    """Yield the columns of each socket in /proc/net, for IPv4 and IPv6."""
     for table in (protocol, f"{protocol}6"):
         with suppress(OSError):
-            for line in Path("/proc/net", table).read_text().splitlines()[1:]:
-                _, local, _, state, _, _, _, uid, _, inode, *_ = line.split()
-                if state == _LISTENING[protocol]:
-                    host, port = local.split(":")
-                    yield _Socket(_decode_host(host), int(port, 16), int(uid), f"socket:[{inode}]")
+            yield from map(str.split, Path("/proc/net", table).read_text().splitlines()[1:])
 
 
 def _decode_host(digits: str) -> str:

@@ -1,13 +1,16 @@
 """Plans the configuration files that `polity init` and `polity join` write.
 
-polity owns `polity-node.json`. In `polity.json` and `polity.toml`, it preserves the operator's settings. It
-does not modify any other Serf configuration file.
+polity owns `polity-node.json` and `polity.env`. In `polity.json` and `polity.toml`, it preserves the
+operator's settings. It does not modify any other Serf configuration file.
 
-A machine `is_foreign` if the operator, rather than polity, has configured its Serf agent.
+A machine `is_foreign` if the operator, rather than polity, has configured its Serf agent. To *protect* a
+node is to make Serf require an RPC token that only root and one group can read.
 """
 
 import json
 import os
+import re
+import secrets
 import stat
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
@@ -20,12 +23,14 @@ from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.core.transport.spares import auto_tag
 from polity_cli.core.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.serf.listener import account_name
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.admission import current_keys
 from polity_cli.setup.keys import configured_keys, stored_keys
-from polity_cli.setup.machine import LocalMachine
+from polity_cli.setup.machine import GROUP, LocalMachine
 from polity_cli.setup.node import NodeSetup
+from polity_cli.system.unit_files import read
 
 _INITIAL_SERF_SETTINGS = {
     # With Serf's defaults, nodes that start together or were partitioned take half a minute to connect.
@@ -34,20 +39,22 @@ _INITIAL_SERF_SETTINGS = {
     "rejoin_after_leave": True,
     "log_level": "warn",  # `info` logs several lines for each query
 }
-_NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers")
+_NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers", "rpc_auth")
 """Serf's RPC can set tags and join nodes, but cannot change these."""
 
 
 class NewFile(NamedTuple):
     """A file to write.
 
-    A secret file is not readable by other users, and is owned by Serf's user if `is_for_serf` is set.
+    A secret file is not readable by other users, and is owned by Serf's user if `is_for_serf` is set. The
+    members of its `group` can read it too.
     """
 
     path: str
     text: str
     is_secret: bool = False
     is_for_serf: bool = True
+    group: str = ""
 
 
 class SetupChanges(NamedTuple):
@@ -61,24 +68,40 @@ class SetupChanges(NamedTuple):
     settings: Settings
     restarts_serf: bool
 
+    @property
+    def group(self) -> str:
+        """The group that gains access to the RPC token, or ""."""
+        return next((file.group for file in self.files if file.group), "")
+
 
 def plan_changes(
-    machine: LocalMachine, node: NodeSetup, keys: list[str], *, expect: int = 0, seeds: Sequence[str] = ()
+    machine: LocalMachine,
+    node: NodeSetup,
+    keys: list[str],
+    *,
+    expect: int = 0,
+    seeds: Sequence[str] = (),
+    protects: bool = False,
 ) -> SetupChanges:
     """Return the changes to files and tags that set up the node.
 
-    `expect` is the number of voters needed to bootstrap the cluster, and 0 keeps the current value. Raises
-    BadInput and BadConfiguration.
+    `expect` is the number of voters needed to bootstrap the cluster, and 0 keeps the current value. A Serf
+    agent that is set up for the first time is always protected. A later run does that only with `protects`,
+    because other users' programs would lose their access. Raises BadInput and BadConfiguration.
     """
     settings, config = machine.settings, machine.config
-    if settings.rpc_auth and not settings.rpc_auth_file:
+    protects = protects or not (machine.has_own_serf or machine.is_foreign)
+    if protects:
         settings = settings._replace(
-            rpc_auth_file=os.path.join(os.path.dirname(machine.paths.config), "rpc-token")
+            rpc_auth=settings.rpc_auth or secrets.token_hex(32),
+            rpc_user=settings.rpc_user or _serf_user(machine),
         )
+    if settings.rpc_auth and not settings.rpc_auth_file:
+        settings = settings._replace(rpc_auth_file=machine.paths.token)
     has_new_key = keys != configured_keys(config)
     tags = _plan_tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
     serf_files = {
-        machine.node_file: _node_settings(machine, node, keys, seeds),
+        machine.node_file: _node_settings(machine, node, settings, keys, seeds),
         machine.voter_file: _voter_settings(machine, node, settings),
     }
     if not config.text("tags_file"):  # Serf does not start with both `tags` and `tags_file`
@@ -89,7 +112,12 @@ def plan_changes(
     files = [keyring] if keys and (has_new_key or is_exposed) else []
     if has_new_key and (old := stored_keys(machine.paths.keyring)) and keys not in ([], old):
         files.insert(0, NewFile(f"{machine.paths.keyring}.old", json.dumps(old) + "\n", True))
-    files += _polity_files(machine, node, settings)
+    # The order lets a repeated command continue: the token comes before the file that refers to it,
+    # and both before the node's file, which ends the first setup.
+    files += _token_file(machine, node, settings, protects=protects)
+    files += _polity_file(machine, node, settings)
+    environment = list(_environment_file(machine, settings, protects=protects))
+    files += environment
     for path, new in serf_files.items():
         is_secret = "rpc_auth" in new or "encrypt_key" in new
         if new != config.sources.get(path) or (is_secret and is_public(path)):
@@ -99,7 +127,8 @@ def plan_changes(
         for path, new in serf_files.items()
         for key in _NEED_RESTART
     )
-    return SetupChanges(files, tags, settings, differs or has_new_key or _is_stale(machine, node, keys))
+    is_stale = _is_stale(machine, node, keys, has_token=bool(settings.rpc_auth))
+    return SetupChanges(files, tags, settings, differs or has_new_key or bool(environment) or is_stale)
 
 
 def is_public(path: str) -> bool:
@@ -142,9 +171,9 @@ def _set_tag(file: dict[str, Any], name: str, tags: dict[str, str]) -> None:
 
 
 def _node_settings(
-    machine: LocalMachine, node: NodeSetup, keys: list[str], seeds: Sequence[str]
+    machine: LocalMachine, node: NodeSetup, settings: Settings, keys: list[str], seeds: Sequence[str]
 ) -> dict[str, Any]:
-    config, settings = machine.config, machine.settings
+    config = machine.config
     new = dict(config.sources.get(machine.node_file, {}))
     if not machine.is_foreign:
         new |= {"node_name": node.name, "bind": str(node.address)}
@@ -180,7 +209,50 @@ def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) 
     return new | ({"event_handlers": handlers} if handlers else {})
 
 
-def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) -> Iterator[NewFile]:
+def _serf_user(machine: LocalMachine) -> str:
+    if machine.serf_unit and machine.serf_unit.user:
+        return machine.serf_unit.user
+    uid = machine.serf_uid or 0
+    return account_name(uid) or str(uid)
+
+
+def _token_file(
+    machine: LocalMachine, node: NodeSetup, settings: Settings, *, protects: bool
+) -> Iterator[NewFile]:
+    """Yield polity's copy of the RPC token. A file or a group that the operator has chosen stays."""
+    path, text = machine.paths.token, f"{settings.rpc_auth}\n"
+    if settings.rpc_auth_file != path:
+        return
+    is_new = not machine.settings.rpc_auth_file
+    if is_new:  # a purge of the package deletes only this copy
+        needs_group = protects or os.path.exists(machine.environment_file)
+    else:
+        needs_group = protects and (is_public(path) or not _has_group(path))
+    if needs_group:
+        yield NewFile(path, text, True, is_for_serf=False, group=GROUP)
+    elif is_new:
+        # The hook runs as Serf's user. An agent under strict.conf can read only root's files.
+        yield NewFile(path, text, True, is_for_serf=not node.has_agent)
+
+
+def _has_group(path: str) -> bool:
+    info = os.stat(path)
+    return info.st_gid != 0 and bool(info.st_mode & stat.S_IRGRP)
+
+
+def _environment_file(machine: LocalMachine, settings: Settings, *, protects: bool) -> Iterator[NewFile]:
+    """Yield the file that passes the token to the `serf` command in event handlers.
+
+    In the unit itself, `systemctl show` would reveal the token to every user.
+    """
+    path = machine.environment_file
+    value = re.sub(r'["\\`$]', r"\\\g<0>", settings.rpc_auth or "")  # see EnvironmentFile= in systemd.exec(5)
+    text = f'SERF_RPC_AUTH="{value}"\n'
+    if (protects or os.path.exists(path)) and (read(path) != text or is_public(path)):
+        yield NewFile(path, text, True, is_for_serf=False)  # root's commands in the unit get it too
+
+
+def _polity_file(machine: LocalMachine, node: NodeSetup, settings: Settings) -> Iterator[NewFile]:
     old = ""
     with suppress(FileNotFoundError):
         old = read_text(machine.paths.config)
@@ -190,8 +262,6 @@ def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) ->
     if settings.rpc_user and "rpc_user" not in machine.toml_keys:
         before += f"rpc_user = {json.dumps(settings.rpc_user)}\n"
     if settings.rpc_auth_file and not machine.settings.rpc_auth_file:
-        # The hook runs as Serf's user. An agent under strict.conf can read only root's files.
-        yield NewFile(settings.rpc_auth_file, f"{settings.rpc_auth}\n", True, is_for_serf=not node.has_agent)
         before += f"rpc_auth_file = {json.dumps(settings.rpc_auth_file)}\n"
     if node.has_http and settings.http is None:
         after = f'\n[http]\nlisten = "{GossipAddress(node.address.host, HTTP_PORT)}"\n'
@@ -199,11 +269,11 @@ def _polity_files(machine: LocalMachine, node: NodeSetup, settings: Settings) ->
         yield NewFile(machine.paths.config, before + old + after)
 
 
-def _is_stale(machine: LocalMachine, node: NodeSetup, keys: list[str]) -> bool:
+def _is_stale(machine: LocalMachine, node: NodeSetup, keys: list[str], *, has_token: bool) -> bool:
     """Return whether Serf is running with outdated settings, for example until a manual restart."""
     serf = machine.serf
     return serf is not None and (
-        (serf.me.name, (serf.me.addr, serf.me.port), serf.is_encrypted)
-        != (node.name, node.address, bool(keys))
+        (serf.me.name, (serf.me.addr, serf.me.port), serf.is_encrypted, serf.has_token)
+        != (node.name, node.address, bool(keys), has_token)
         or (node.votes and not node.has_agent and not serf.has_hook)
     )

@@ -1,9 +1,10 @@
 """Inspects a machine's configuration and services before `polity init` or `polity join` changes them."""
 
 import os
+import pwd
 import re
 from collections.abc import Collection
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.connect import connect_to_serf
@@ -12,6 +13,7 @@ from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.settings import Settings, load
 from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.doctor.exposure import UNREAD_TOKEN_HINT
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted
@@ -24,6 +26,8 @@ from polity_cli.setup.keys import KEYRING
 from polity_cli.system import systemd
 
 AGENT_UNIT = "polity.service"
+GROUP = "polity"
+"""The group whose members can read Serf's RPC token, and therefore control the cluster."""
 _IDENTITY_SETTINGS = (
     *("node_name", "bind", "interface", "advertise", "encrypt_key", "keyring_file"),
     *("start_join", "retry_join", "discover", "snapshot_path"),
@@ -36,12 +40,17 @@ class Paths(NamedTuple):
     serf_directory: str = DEFAULT_DIRECTORY
     keyring: str = KEYRING
 
+    @property
+    def token(self) -> str:
+        return os.path.join(os.path.dirname(self.config), "rpc-token")
+
 
 class RunningSerf(NamedTuple):
     me: Member
     others: tuple[Member, ...]
     is_encrypted: bool
     has_hook: bool
+    has_token: bool = False
 
 
 class Original(NamedTuple):
@@ -79,6 +88,23 @@ class LocalMachine(NamedTuple):
         return os.path.join(self.config.directory, "polity.json")
 
     @property
+    def environment_file(self) -> str:
+        """The variables of Serf's unit, which its event handlers inherit."""
+        return os.path.join(self.config.directory, "polity.env")
+
+    @property
+    def serf_uid(self) -> int | None:
+        """Serf's UID, from its unit, or else its process, or else the owner of its keyring."""
+        if user := self.serf_unit and self.serf_unit.user:
+            with suppress(KeyError):  # a dynamic user exists only while the unit runs
+                return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
+        if self.config.uid is not None:
+            return self.config.uid
+        with suppress(OSError):
+            return os.stat(self.config.text("keyring_file")).st_uid
+        return None
+
+    @property
     def peers(self) -> list[Member]:
         """The other nodes that this machine's Serf shows alive."""
         if self.serf is None:
@@ -93,9 +119,14 @@ class LocalMachine(NamedTuple):
             return entered_record(ledger)
 
     @property
+    def has_own_serf(self) -> bool:
+        """Whether `polity init` or `polity join` has set Serf up."""
+        return "node_name" in self.config.sources.get(self.node_file, {})
+
+    @property
     def is_foreign(self) -> bool:
         """Whether the operator has set Serf up. Its name, address and key then stay as they are."""
-        if "node_name" in self.config.sources.get(self.node_file, {}):
+        if self.has_own_serf:
             return False
         # Debian starts Serf without any configuration.
         # That counts as configured only if the node has joined a cluster.
@@ -104,8 +135,13 @@ class LocalMachine(NamedTuple):
         return has_joined or any(map(self.config.without(self.node_file).source_of, _IDENTITY_SETTINGS))
 
 
-def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMachine:
-    """Read the files and ask the running Serf. Raises BadConfiguration and SerfError."""
+def inspect_machine(
+    paths: Paths, access: SerfAccess | None = None, *, may_lack_token: bool = False
+) -> LocalMachine:
+    """Read the files and ask the running Serf. Raises BadConfiguration and SerfError.
+
+    With `may_lack_token`, Serf may have started before the token was written to the files.
+    """
     # The units see neither this shell's environment nor this user's configuration.
     path = paths.config if os.path.exists(paths.config) else os.devnull
     toml_keys = read_config(path).values.keys()
@@ -128,7 +164,14 @@ def inspect_machine(paths: Paths, access: SerfAccess | None = None) -> LocalMach
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
     access.check_found(settings.rpc_addr)
     settings = settings._replace(rpc_auth=settings.rpc_auth or config.text("rpc_auth") or None)
-    serf = _running_serf(settings)
+    try:
+        serf = _running_serf(settings)
+    except SerfAuthError as error:
+        if settings.rpc_auth and settings.rpc_auth == config.text("rpc_auth"):
+            error.hint = UNREAD_TOKEN_HINT
+        if not may_lack_token:
+            raise
+        serf = _running_serf(settings._replace(rpc_auth=None))
     if serf is None and unit is not None and not unit.pid and not unit.is_masked:
         _check_stopped_unit(unit, config.directory)
     return LocalMachine(paths, settings, toml_keys, config, serf, unit, systemd.find_unit(AGENT_UNIT))
@@ -152,7 +195,8 @@ def _running_serf(settings: Settings) -> RunningSerf | None:
             members = {member.name: member for member in serf.members()}
             me = members.pop(node_name(serf))
             is_encrypted = serf.stats().get("serf", {}).get("encrypted") == "true"
-            return RunningSerf(me, tuple(members.values()), is_encrypted, has_handler(settings, serf))
+            has_hook = has_handler(settings, serf)
+            return RunningSerf(me, tuple(members.values()), is_encrypted, has_hook, bool(settings.rpc_auth))
     except SerfAuthError as error:
         error.hint = "save the running Serf agent's RPC token in a file, and pass it with --rpc-auth-file"
         if settings.rpc_auth_file:

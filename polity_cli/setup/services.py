@@ -55,7 +55,7 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
         )
         steps.serf.extend([("restart", SERF_UNIT)] if needs_start else [])
     elif needs_start:
-        steps.by_hand.append(_serf_command(machine))
+        steps.by_hand.append(_serf_command(machine, changes))
     is_outdated = any(file.path == machine.paths.config for file in changes.files)
     if not node.has_agent:
         if agent is not None and (agent.pid or agent.is_enabled):
@@ -75,7 +75,7 @@ def plan_steps(machine: LocalMachine, node: NodeSetup, changes: SetupChanges) ->
     return steps
 
 
-def _serf_command(machine: LocalMachine) -> str:
+def _serf_command(machine: LocalMachine, changes: SetupChanges) -> str:
     """Return the command that starts Serf by hand. A running Serf keeps its options, folder and user."""
     config = machine.config
     args = list(config.command or ["serf", "agent", f"-config-dir={config.directory}"])
@@ -86,6 +86,8 @@ def _serf_command(machine: LocalMachine) -> str:
     if config.uid:
         args = ["runuser", "-u", account_name(config.uid) or str(config.uid), "--", *args]
     command = shlex.join(args)
+    if (token_file := changes.settings.rpc_auth_file) and not machine.is_foreign:  # for the event handlers
+        command = f"SERF_RPC_AUTH=$(cat {shlex.quote(token_file)}) {command}"
     return command if machine.serf is None else f"{command}   # in place of the running Serf"
 
 
@@ -127,9 +129,9 @@ def chown_state_to_serf(machine: LocalMachine) -> None:
 
     A directory that the operator has already given to another user or to a group stays as it is.
     """
-    uid = _serf_uid(machine)
+    uid = machine.serf_uid
     folder = os.path.realpath(machine.settings.state_dir)
-    if uid in (0, _SAME_ID):
+    if not uid:
         return
     try:
         os.makedirs(folder, 0o755, exist_ok=True)
@@ -163,7 +165,7 @@ def claim_machine(machine: LocalMachine, node: NodeSetup) -> None:
 
 def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
     """Write the planned files with the right owners and permissions. Raises Unfit."""
-    serf_uid = _serf_uid(machine)
+    serf_uid = _SAME_ID if machine.serf_uid is None else machine.serf_uid
     folder = os.path.dirname(machine.paths.keyring)  # also for the snapshot
     umask = os.umask(0o022)  # Serf and the users of polity need not be root
     try:
@@ -172,7 +174,9 @@ def write_files(machine: LocalMachine, changes: SetupChanges) -> None:
             os.chown(folder, serf_uid, _SAME_ID)
         for file in changes.files:
             _write(file, serf_uid if file.is_for_serf else _SAME_ID)
-            if not file.is_for_serf and serf_uid > 0:
+            if file.group:
+                _share(file.path, grp.getgrnam(file.group).gr_gid)
+            elif not file.is_for_serf and serf_uid > 0:
                 _share_by_private_group(file.path, serf_uid)
     except OSError as error:
         raise Unfit(
@@ -217,17 +221,9 @@ def _share_by_private_group(path: str, uid: int) -> None:
         group = grp.getgrgid(user.pw_gid)
         members = {*group.gr_mem, *(other.pw_name for other in pwd.getpwall() if other.pw_gid == user.pw_gid)}
         if group.gr_name == user.pw_name and members == {user.pw_name}:
-            os.chown(path, _SAME_ID, user.pw_gid)
-            os.chmod(path, 0o640)
+            _share(path, user.pw_gid)
 
 
-def _serf_uid(machine: LocalMachine) -> int:
-    """Return Serf's UID, from its unit, or else its process, or else the owner of its keyring."""
-    if user := machine.serf_unit and machine.serf_unit.user:
-        with suppress(KeyError):  # a dynamic user exists only while the unit runs
-            return int(user) if user.isdecimal() else pwd.getpwnam(user).pw_uid
-    if machine.config.uid is not None:
-        return machine.config.uid
-    with suppress(OSError):
-        return os.stat(machine.config.text("keyring_file")).st_uid
-    return _SAME_ID
+def _share(path: str, gid: int) -> None:
+    os.chown(path, _SAME_ID, gid)
+    os.chmod(path, 0o640)

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from polity_cli.core.config.notify import NotifySettings
 from polity_cli.core.config.settings import Settings
 from polity_cli.devcluster import wait_for
 from polity_cli.doctor import exposure
@@ -61,3 +62,33 @@ def test_an_old_agent_and_missing_encryption_do_not_change_the_exit_status(clust
     answer = ok(ask(node, "doctor"))
     assert "`polity agent` is running version 0." in found(answer, "version")["text"]
     assert found(answer, "encryption")["level"] == "warn"
+
+
+@pytest.mark.parametrize(
+    ("file", "token", "warnings"),
+    [("polity-node.json", None, 1), ("polity-node.json", "secret", 0), ("mine.json", None, 0)],
+)
+def test_a_missing_token_is_reported_if_polity_has_set_serf_up(file, token, warnings):
+    config = SerfConfig("/serf", {f"/serf/{file}": {"node_name": "n1"}}, {})
+    settings = SETTINGS._replace(rpc_auth=token)
+    assert len(list(exposure.check_rpc_token(settings, config, "n1"))) == warnings
+    assert not list(exposure.check_rpc_token(settings, config, "a node of the demo"))
+
+
+@pytest.mark.parametrize(("mode", "warnings"), [(0o644, 1), (0o640, 0)])
+@pytest.mark.parametrize("kind", ["token", "key", "keyring", "url", "url file"])
+def test_a_secret_that_everybody_can_read_is_reported(kind, mode, warnings):
+    with tempfile.TemporaryDirectory(dir="/tmp") as folder:
+        Path(folder).chmod(0o755)
+        path = f"{folder}/file"
+        Path(path).touch()
+        Path(path).chmod(mode)
+        settings = {
+            "token": {"rpc_auth_file": path},
+            "url": {"config": path, "notify": NotifySettings(url="https://example.org/SECRET")},
+            "url file": {"notify": NotifySettings(url_file=path)},
+        }
+        sources = {"key": {path: {"encrypt_key": "SECRET"}}, "keyring": {"a.json": {"keyring_file": path}}}
+        config = SerfConfig("", sources.get(kind, {}), {})
+        findings = list(exposure.check_secrets(SETTINGS._replace(**settings.get(kind, {})), config))
+    assert [path in it.text and "SECRET" not in str(it) for it in findings] == [True] * warnings

@@ -36,7 +36,7 @@ def test_an_incomplete_key_rotation_is_reported_without_showing_the_key(cluster:
     wait_until_gossiped(made)  # or the restarted node may be told again to install the key
     n2.restart()  # without a keyring file it forgets the new key
     made.wait_converged()
-    wait_for_keys("warn", "-install NEW")
+    wait_for_keys("warn", "some nodes do not have")
     # Serf calls n2 failed after some seconds, and the doctor's other checks may take longer than that.
     with n1.serf() as serf:
         n2.pause_serf()

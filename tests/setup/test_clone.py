@@ -1,6 +1,8 @@
 """How `polity init` and `join` handle a cloned disk. `tests/real/hosts/test_identity.py` boots one."""
 
+import grp
 import json
+import os
 from pathlib import Path
 
 import pytest
@@ -28,6 +30,7 @@ def join(tmp_path, monkeypatch, hardware):
     monkeypatch.setattr(machines.LocalMachine, "voter_list", lambda self, node: None)
     monkeypatch.setattr(clone, "is_agent_up", lambda settings, node: False)  # it asks this machine's Serf
     monkeypatch.setattr("polity_cli.serf.config.process_at", lambda address: None)
+    monkeypatch.setattr("polity_cli.setup.files.GROUP", grp.getgrgid(os.getegid()).gr_name)
     paths = Paths(str(tmp_path / "polity.toml"), str(tmp_path), str(tmp_path / "lib/keyring"))
     (tmp_path / "polity.toml").write_text('state_dir = "state"\n')
     (tmp_path / "state").mkdir()

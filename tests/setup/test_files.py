@@ -1,5 +1,6 @@
 """What `polity init` and `polity join` write, for the files that a machine already has."""
 
+import grp
 import json
 import os
 import tomllib
@@ -20,6 +21,8 @@ from polity_cli.system.systemd import Unit
 from tests.support.needs import demand
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
+GID = os.getegid() or 1
+"""An existing group to which this process may give its files."""
 
 
 @pytest.fixture
@@ -28,14 +31,15 @@ def set_up(tmp_path, monkeypatch):
     monkeypatch.setattr(machines.systemd, "find_unit", lambda name: None)
     monkeypatch.setattr(machines, "_running_serf", lambda settings: None)
     monkeypatch.setattr("polity_cli.serf.config.process_at", lambda address: None)
+    monkeypatch.setattr("polity_cli.setup.files.GROUP", grp.getgrgid(GID).gr_name)
     paths = Paths(str(tmp_path / "polity.toml"), str(tmp_path), str(tmp_path / "lib/keyring"))
 
-    def run(seeds=(), **options):
+    def run(seeds=(), protects=False, **options):
         machine = inspect_machine(paths)
         address = None if machine.config.text("bind") else "127.0.0.9"
         node = decide_node(machine, SetupRequest(**{"address": address, **options}), None)
         keys = current_keys(machine) or ([] if machine.is_foreign else [KEY])
-        changes = plan_changes(machine, node, keys, expect=3, seeds=seeds)
+        changes = plan_changes(machine, node, keys, expect=3, seeds=seeds, protects=protects)
         write_files(machine, changes)
         return changes
 
@@ -94,7 +98,7 @@ def test_serfs_user_can_read_the_files_whatever_the_umask(set_up, tmp_path):
         set_up(name="n1")
     finally:
         os.umask(umask)
-    assert (tmp_path / "polity-node.json").stat().st_mode & 0o777 == 0o644
+    assert (tmp_path / "polity.json").stat().st_mode & 0o777 == 0o644
 
 
 def test_a_file_of_the_operator_that_has_the_key_is_secret(set_up, tmp_path):
@@ -173,6 +177,16 @@ def token(tmp_path):
     return give
 
 
+def set_up_without_token(set_up, folder):
+    """Leaves the files as 0.11.0 wrote them."""
+    set_up(name="n1")
+    file = folder / "polity-node.json"
+    file.write_text(json.dumps({key: value for key, value in read(file).items() if key != "rpc_auth"}))
+    file.chmod(0o644)
+    for name in ("rpc-token", "polity.toml", "polity.env"):
+        (folder / name).unlink()
+
+
 def access(path):
     return path.stat().st_uid, path.stat().st_gid, path.stat().st_mode & 0o777
 
@@ -183,7 +197,7 @@ def access(path):
     ids=["public", "public with a group", "closed by the operator"],
 )
 def test_a_file_that_receives_a_secret_is_made_private(set_up, token, tmp_path, before, after):
-    set_up(name="n1")
+    set_up_without_token(set_up, tmp_path)
     file = tmp_path / "polity-node.json"
     os.chown(file, *before[:2])
     file.chmod(before[2])
@@ -205,7 +219,7 @@ def test_a_world_readable_secret_is_made_private_without_a_restart(set_up, token
 
 @pytest.mark.parametrize("sign", ["unit", "process", "keyring"])
 def test_serf_can_read_the_private_file(set_up, token, tmp_path, monkeypatch, sign):
-    set_up(name="n1")
+    set_up_without_token(set_up, tmp_path)
     token()
     if sign == "unit":
         unit = Unit("dead", 0, True, False, f"serf agent -config-dir={tmp_path} ;", "54321")
@@ -241,3 +255,62 @@ def test_another_users_program_does_not_decide_where_the_token_goes(set_up, toke
     with pytest.raises(SerfUntrusted):
         set_up(name="n1")
     assert not (tmp_path / "polity-node.json").exists()
+
+
+def assert_protected(folder):
+    token = (folder / "rpc-token").read_text().strip()
+    assert len(token) == 64
+    assert read(folder / "polity-node.json")["rpc_auth"] == token
+    assert (folder / "polity.env").read_text() == f'SERF_RPC_AUTH="{token}"\n'
+    assert tomllib.loads((folder / "polity.toml").read_text()).keys() == {"rpc_auth_file", "rpc_user"}
+    assert access(folder / "rpc-token")[1:] == (GID, 0o640)
+    holders = [path for path in folder.rglob("*") if path.is_file() and token in path.read_text()]
+    assert [path.name for path in holders if path.stat().st_mode & 0o007] == []
+
+
+def test_a_new_node_gets_a_token_once(set_up, tmp_path):
+    set_up(name="n1")
+    assert_protected(tmp_path)
+    assert set_up().files == set_up(protects=True).files == []
+
+
+def test_an_existing_node_gets_a_token_only_on_request(set_up, tmp_path):
+    set_up_without_token(set_up, tmp_path)
+    assert set_up().files == []
+    assert set_up(protects=True).restarts_serf
+    assert_protected(tmp_path)
+
+
+def test_the_operators_serf_gets_no_token(set_up, tmp_path):
+    (tmp_path / "a.json").write_text('{"node_name": "n1"}')
+    changes = set_up()
+    assert [os.path.basename(file.path) for file in changes.files] == ["polity-node.json", "polity.json"]
+    assert changes.settings.rpc_auth is None
+
+
+@pytest.mark.parametrize("written", range(1, 5))
+def test_an_interrupted_first_setup_is_protected_by_the_next(set_up, tmp_path, written):
+    for file in set_up(name="n1").files[written:]:
+        os.unlink(file.path)
+    set_up(name="n1")
+    assert_protected(tmp_path)
+
+
+def test_a_purged_token_file_comes_back_with_its_group(set_up, tmp_path):
+    set_up(name="n1")
+    for name in ("rpc-token", "polity.toml"):
+        (tmp_path / name).unlink()
+    assert not set_up().restarts_serf
+    assert access(tmp_path / "rpc-token")[1:] == (GID, 0o640)
+
+
+def test_a_token_that_was_added_by_hand_is_kept_and_shared(set_up, tmp_path):
+    set_up_without_token(set_up, tmp_path)
+    (tmp_path / "rpc-token").write_text('a"$b\\c')
+    (tmp_path / "rpc-token").chmod(0o600)
+    (tmp_path / "polity.toml").write_text('rpc_auth_file = "rpc-token"')
+    set_up()
+    assert access(tmp_path / "rpc-token")[2] == 0o600
+    set_up(protects=True)
+    assert access(tmp_path / "rpc-token")[1:] == (GID, 0o640)
+    assert (tmp_path / "polity.env").read_text() == r'SERF_RPC_AUTH="a\"\$b\\c"' + "\n"

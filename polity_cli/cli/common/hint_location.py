@@ -4,25 +4,31 @@ Backticks mark the commands, as they do for the status page. A hint cannot carry
 because it may have come as plain text in another node's report.
 """
 
+import os
 import re
+from contextlib import suppress
 
 import click
 
+from polity_cli.core.config.environment import config_path
 from polity_cli.core.config.paths import expanded
+from polity_cli.core.config.settings import load
 from polity_cli.core.consensus.shell import shell_line
+from polity_cli.errors import PolityError
 from polity_cli.hints import LOCATION_VARIABLES, Hint
 
 _QUOTED = r"'[^']*'|\\."
 """A part of a word that `core/consensus/shell.py` has quoted."""
 _COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
-_COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) (?!demo`)[a-z])"
+_COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) (?!demo`|keygen`)[a-z])"
 """The start of a command that acts on the user's cluster. `polity demo` brings its own."""
 
 
 def with_same_location(hint: str) -> str:
     """Repeat options such as --rpc-addr in each command of a hint.
 
-    They are written as environment variables, because not every command has the options.
+    They are written as environment variables, because not every command has the options. `serf` does not
+    read polity's configuration, so it also gets the token that is configured there.
 
     A role name may itself look like a command, so quoted words and the user's own arguments are skipped.
     """
@@ -38,8 +44,8 @@ def with_same_location(hint: str) -> str:
             prefixes["polity"] += f"{variable}={quoted} "
             if name == "rpc_addr":
                 prefixes["serf"] += f"{variable}={quoted} "
-            elif name == "rpc_auth_file":
-                prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{quoted}) "
+    if "serf " in hint and (token_file := _token_file(context)):
+        prefixes["serf"] += f"SERF_RPC_AUTH=$(cat <{shell_line([expanded(token_file)])}) "
 
     def adapt(part: re.Match[str]) -> str:
         if part["line"]:
@@ -51,3 +57,16 @@ def with_same_location(hint: str) -> str:
     ]
     parts = [*map(re.escape, lookalikes), f"(?P<line>{_COMMAND_LINE})"]
     return re.sub("|".join(parts), adapt, hint)
+
+
+def _token_file(context: click.Context) -> str:
+    """Return the file with the command's RPC token, or "" if there is none or `serf` inherits the token."""
+    if option := context.params.get("rpc_auth_file"):
+        return str(option)
+    if os.environ.get("SERF_RPC_AUTH"):
+        return ""
+    config = config_path(context.params.get("config"), os.environ)
+    with suppress(PolityError):
+        if not config or os.path.isfile(config) or config == os.devnull:  # a pipe can be read only once
+            return load(rpc_addr=context.params.get("rpc_addr"), config=config).rpc_auth_file or ""
+    return ""

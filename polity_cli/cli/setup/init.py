@@ -98,7 +98,7 @@ def _choose_keys(machine: LocalMachine, given: list[str], *, may_create: bool) -
     if given and (current or machine.peers) and set(current).isdisjoint(given):
         raise BadInput(
             f"this node's cluster has {'a different key from the --key-file' if current else 'no key'}",
-            hint="omit --key-file. To change the key of a running cluster, use `serf keys`",
+            hint="omit --key-file. To change the key of a running cluster, use `polity rotate-key`",
         )
     return current or given or ([new_key()] if may_create else [])
 

@@ -19,7 +19,7 @@ from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.doctor import stop_order
 from polity_cli.errors import Unfit
-from polity_cli.setup import clone, first_run, services
+from polity_cli.setup import clone, first_run, protection, services
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
 from polity_cli.setup.files import SetupChanges
@@ -124,8 +124,9 @@ def set_up(
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
     commands = [" ".join(("systemctl", *args)) for args in (*steps.before, *steps.serf, *steps.agent)]
-    ordering = stop_order.missing_drop_ins(machine.settings.rpc_addr)
-    unit_paths = [*precedence_units.missing(), *ordering]
+    drop_ins = stop_order.missing_drop_ins(machine.settings.rpc_addr)
+    drop_ins |= protection.missing_drop_in(machine, changes)
+    unit_paths = [*precedence_units.missing(), *drop_ins]
     note = ". ".join(node.notes)
     data = {
         "node": node.name,
@@ -137,13 +138,15 @@ def set_up(
     }
     if options.dry_run:
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
+        lines += [f"would let the group {changes.group} control the cluster"] if changes.group else []
         lines += [f"would write {path}" for path in unit_paths]
         lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
         lines += [f"you would need to run: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _describe_ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
+    protection.create_group(machine, changes)
     precedence_units.install()
-    services.write_drop_ins(ordering)
+    services.write_drop_ins(drop_ins)
     for args in steps.before:
         systemctl(*args)
     if original := machine.original:
@@ -152,8 +155,10 @@ def set_up(
     if not node.has_agent:
         services.chown_state_to_serf(machine)
     services.claim_machine(machine, node)
-    for path in [*ordering, *(file.path for file in changes.files)]:
+    for path in [*drop_ins, *(file.path for file in changes.files)]:
         terminal.say(f"wrote {path}")
+    if changes.group:
+        terminal.say(f"only root and the group {changes.group} can use polity and Serf on this node")
     if steps.by_hand:
         lines = [
             (

@@ -53,7 +53,7 @@ def notify_settings(table: dict[str, object], path: str) -> NotifySettings:
     values = {key: _parse_value(path, key, value) for key, value in table.items()}
     receivers = [key for key in ("url", "url_file", "exec") if key in values]
     if not receivers:
-        hint = 'add url = "https://...", or a command: exec = "..."'
+        hint = 'add url_file = "FILE", a private file with the URL, or a command: exec = "..."'
         raise setting_error(path, "notify", "[notify] has no destination for its messages", hint)
     for keys in (receivers, [key for key in values if key.startswith("heartbeat_")]):
         if len(keys) > 1:

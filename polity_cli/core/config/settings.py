@@ -20,6 +20,7 @@ from polity_cli.core.config.file import locate, read_config, read_text, setting_
 from polity_cli.core.config.http import HttpSettings, http_settings
 from polity_cli.core.config.notify import NotifySettings, notify_settings
 from polity_cli.core.config.paths import expanded
+from polity_cli.core.config.token_group import not_in_group_error
 from polity_cli.core.config.watch import WatchSettings, watch_settings
 from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
@@ -27,6 +28,8 @@ from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_LOG_LEVEL = "info"
+_PROTECTION_FILES = "/etc/polity/rpc-token", "/etc/serf/polity.env"
+"""The RPC token of a node that polity has protected, and its copy for Serf's event handlers."""
 FEWEST_VOTERS = 3
 """The size of the smallest voter list that tolerates a failure."""
 _MAX_ZONE_LENGTH = 63
@@ -124,10 +127,12 @@ def load(
         key: options.get(key) or variable(environ, name) or from_file.get(key)
         for key, name in _VARIABLES.items()
     }
-    token_file = expanded(values["rpc_auth_file"] or "") or None
+    address = (values["rpc_addr"] or DEFAULT_RPC_ADDR).strip()
+    token_file = expanded(values["rpc_auth_file"] or "") or _default_token_file(address, path)
+    http = http_settings(tables["http"], path) if "http" in tables else None
     return Settings(
-        rpc_addr=(values["rpc_addr"] or DEFAULT_RPC_ADDR).strip(),
-        rpc_auth=_read_token(rpc_auth_file, token_file, environ),
+        rpc_addr=address,
+        rpc_auth=_read_token(rpc_auth_file, token_file, environ, http),
         rpc_auth_file=token_file,
         rpc_user=values["rpc_user"],
         state_dir=expanded(values["state_dir"] or default_state_dir(environ)),
@@ -135,7 +140,7 @@ def load(
         config=path or None,
         reconcile=_reconcile_settings(tables.get("voters", {}), path, environ),
         direct=direct_settings(tables["direct"], path) if "direct" in tables else None,
-        http=http_settings(tables["http"], path) if "http" in tables else None,
+        http=http,
         watch=watch_settings(tables["watch"], path) if "watch" in tables else None,
         notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
         roles=failover_policies(tables.get("roles", {}), path),
@@ -219,7 +224,18 @@ def _log_level(name: str, path: str) -> str:
     return name.lower()
 
 
-def _read_token(option: str | None, path: str | None, environ: Mapping[str, str]) -> str | None:
+def _default_token_file(rpc_addr: str, config: str) -> str | None:
+    """Return the token file of a protected node, so that a replaced or second configuration file works too.
+
+    A Serf agent without a token rejects every token, so a leftover token file alone is not enough.
+    """
+    is_local_serf = rpc_addr in (DEFAULT_RPC_ADDR, "localhost:7373") and config != os.devnull
+    return _PROTECTION_FILES[0] if is_local_serf and all(map(os.path.exists, _PROTECTION_FILES)) else None
+
+
+def _read_token(
+    option: str | None, path: str | None, environ: Mapping[str, str], http: HttpSettings | None
+) -> str | None:
     """Return the RPC token: from the option's file, else from SERF_RPC_AUTH, else from `path`."""
     if not option and environ.get("SERF_RPC_AUTH"):
         return environ["SERF_RPC_AUTH"]
@@ -229,6 +245,8 @@ def _read_token(option: str | None, path: str | None, environ: Mapping[str, str]
     try:
         token = unquoted(read_text(path))
     except OSError as error:
+        if isinstance(error, PermissionError) and (refusal := not_in_group_error(path, http)):
+            raise refusal from error
         raise BadConfiguration(
             f"cannot read Serf's RPC token from {path}: {error.strerror}",
             hint="the file must contain only the token, on one line, and this user must be able to read it. "

@@ -81,7 +81,8 @@ TABLES = {
         {
             "rpc_addr": "The RPC address of this node's Serf agent.",
             "rpc_auth_file": (
-                "A file that contains Serf's RPC token. Needed if Serf is configured with `rpc_auth`."
+                "A file that contains Serf's `rpc_auth` token. For Serf's default address, polity finds the "
+                "file of `polity init` or `polity join` by itself."
             ),
             "rpc_user": (
                 "The user that Serf runs as. polity checks this before it [sends the "

@@ -749,6 +749,14 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "init": _SETUP,
     "join": _SETUP,
+    "protect": (
+        Key("outcome", "protected|incomplete|dry_run"),
+        Key("node", "text"),
+        Key("files", "[text]"),
+        _more("restarted", "[text]", "the units"),
+        _more("programs", "[text]", "the processes that you must restart"),
+    ),
+    "rotate-key": (Key("outcome", "rotated"), Key("nodes", "count")),
     "found": (
         Key(
             "outcome",

@@ -12,7 +12,7 @@ import shlex
 import subprocess
 import sys
 
-from tests.real.hosts.hosts import set_up
+from tests.real.hosts.hosts import SERF, set_up
 from tests.real.hosts.machine import ROOT, Host, Site, obstacle
 from tests.real.hosts.users_serf import add_user, as_ops
 
@@ -82,7 +82,7 @@ def state_of(host: Host) -> list[str]:
     """Describes, line by line, everything about the host's cluster that the tests must not change."""
     (_, counter) = json.loads(host.do("nft --json list counter inet tests sent"))["nftables"]
     roles = json.loads(host.do("polity roles --json"))["roles"]
-    members = json.loads(host.do("serf members -format json"))["members"]
+    members = json.loads(host.do(f"{SERF} members -format json"))["members"]
     return [
         f"{counter['counter']['packets']} packets from ops to the cluster's ports",
         *sorted(set(host.read(_CULPRITS).splitlines())),

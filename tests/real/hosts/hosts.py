@@ -11,6 +11,8 @@ from polity_cli.devcluster import wait_for as _wait_for
 from tests.real.hosts.machine import SAMPLES, Host, Site
 
 KEY = "cG9saXR5LCB0ZXN0ZWQuLg=="
+SERF = "SERF_RPC_AUTH=$(cat /etc/polity/rpc-token 2>/dev/null) serf"
+"""The `serf` command, with the token of `polity init` or `polity join` if the host has one."""
 
 
 def wait_for(
@@ -61,7 +63,9 @@ def node_json(host: Host) -> str:
 
 def wait_until_together(site: Site) -> None:
     def together() -> bool:
-        return all(host.run("serf members").stdout.count(" alive ") == len(site.hosts) for host in site.hosts)
+        return all(
+            host.run(f"{SERF} members").stdout.count(" alive ") == len(site.hosts) for host in site.hosts
+        )
 
     wait_for(together, 45, "all to see each other", seen=lambda: "\n".join(host.log() for host in site.hosts))
 

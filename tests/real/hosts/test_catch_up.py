@@ -108,7 +108,7 @@ def test_a_waiting_catch_up_is_not_notified_and_a_pause_cancels_it(site_of):
     (messages := site.shared / "messages").touch()
     set_up(site)
     notify = '[notify]\nexec = "cat >>/run/shared/messages"'
-    on_all(site, f"mkdir /etc/polity; echo '{notify}' >/etc/polity/polity.toml")
+    on_all(site, f"echo '{notify}' >>/etc/polity/polity.toml")
     slow_start = "ExecStartPre=sh -c 'while [ -e /run/shared/slow ]; do sleep 1; done'\nTimeoutStartSec=600"
     due = time.gmtime(time.time() - 3600)
     evening = int(time.time()) - 7200

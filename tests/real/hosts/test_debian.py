@@ -51,10 +51,11 @@ def check_units(host: Host) -> None:
 
 def check_log_filter(host: Host) -> None:
     """Serf's error about a client that left early stays out of the journal, if systemd can filter."""
-    host.do("systemd-run --unit=monitor sh -c 'serf monitor -log-level=err >/run/errors'")
+    token = "--property=EnvironmentFile=/etc/serf/polity.env"
+    host.do(f"systemd-run --unit=monitor {token} sh -c 'serf monitor -log-level=err >/run/errors'")
 
     def is_reported() -> bool:
-        host.run("timeout -s KILL 0.5 serf query -timeout 1s nothing")
+        host.run("set -a; . /etc/serf/polity.env; timeout -s KILL 0.5 serf query -timeout 1s nothing")
         return "Failed to stream" in host.read("/run/errors")
 
     wait_for(is_reported, 60, "Serf to report the query")

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.real.hosts.hosts import install_unit, wait_for
+from tests.real.hosts.hosts import SERF, install_unit, wait_for
 from tests.real.hosts.machine import ROOT
 
 pytestmark = pytest.mark.release
@@ -27,7 +27,7 @@ def test_a_clone_never_acts_as_its_original_and_one_command_makes_it_a_new_node(
     # Nodes with a floating address let Serf bind an address that they lack.
     db3.space.run("sh", "-c", "echo 1 >/proc/sys/net/ipv4/ip_nonlocal_bind")
     db3.do("tar -xf /run/shared/disk -C /; systemctl start serf")
-    wait_for(lambda: db3.run("serf members").returncode == 0, 60, "the copy's Serf")
+    wait_for(lambda: db3.run(f"{SERF} members").returncode == 0, 60, "the copy's Serf")
     assert "is a copy of db2" in db3.run("polity elect a").stderr
     db3.do("systemctl start --no-block polity")
     wait_for(

@@ -312,7 +312,7 @@ def test_jobs_work_with_retries_a_full_disk_and_agents_of_another_user(site_of) 
     for host in (db1, db2):
         host.install(
             f"{UNITS}/polity.service.d/user.conf",
-            "[Service]\nUser=daemon\nEnvironment=POLITY_STATE_DIR=%S/polity\n",
+            "[Service]\nUser=daemon\nSupplementaryGroups=polity\nEnvironment=POLITY_STATE_DIR=%S/polity\n",
         )
         restart_agent(site, host)
     wait_for(lambda: time.gmtime().tm_sec < 45, 30, "enough time before the next minute")

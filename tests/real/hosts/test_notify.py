@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.real.hosts.hosts import wait_for
+from tests.real.hosts.hosts import SERF, wait_for
 from tests.real.hosts.services import ONESHOT, install
 from tests.real.samples import reboots
 from tests.real.samples.reboot_work import ALL, install_work
@@ -23,7 +23,7 @@ def test_a_rolling_reboot_sends_nothing_and_a_blocked_role_is_notified_once(new_
         host.do("systemctl reload polity")
     wait_for(lambda: "one of: db1, db2, db3" in db1.run("polity doctor").stdout, 60, "all agents to notify")
     with reboots.powered(site) as power:
-        db1.do("serf query reboot")
+        db1.do(f"{SERF} query reboot")
         reboots.wait_until_done(site, power, ALL)
 
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")

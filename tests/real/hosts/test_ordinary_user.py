@@ -35,7 +35,7 @@ def test_the_guides_settings_take_effect_with_a_reload(host):
     doctor = as_ops("polity doctor --json")
     assert "reload" not in problems(host, doctor)
     tables = [
-        re.sub("url = .*", 'exec = "cat >>~/notes"', blocks("operations/notifications", "toml")[0]),
+        re.sub("url_file = .*", 'exec = "cat >>~/notes"', blocks("operations/notifications", "toml")[0]),
         blocks("operations/http", "toml")[0].replace("10.0.0.2", host.address),
         blocks("guides/watching", "toml")[0].replace("logger --", ">>~/changes echo"),
     ]

@@ -8,7 +8,7 @@ import pytest
 
 from polity_cli.devcluster import wait_for
 from tests.real.hosts.fixtures import Sites
-from tests.real.hosts.hosts import on_all, set_up, wait_until_together
+from tests.real.hosts.hosts import SERF, on_all, set_up, wait_until_together
 from tests.real.hosts.machine import Site
 from tests.real.hosts.page import recipe
 
@@ -52,13 +52,13 @@ def test_the_documented_procedures_for_changing_nodes_work(new_site: Sites) -> N
     follow(site, rotate)
     (key,) = json.loads(db3.read("/var/lib/serf/keyring"))
     assert key != before
-    assert db1.do("serf keys -list").count("[3/3]") == 1
+    assert db1.do(f"{SERF} keys -list").count("[3/3]") == 1
 
     (move,) = recipe("Changing the IP address")
     db3.do("ip address add 10.0.0.13/24 dev eth0")
     follow(site, move)
     wait_until_together(site)
-    assert "10.0.0.13:7946" in db1.do("serf members")
+    assert "10.0.0.13:7946" in db1.do(f"{SERF} members")
     assert wait_for_voters(site, "db1", "db2", "db3") == first
 
     ((join,),) = recipe("Replacing the system disk")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.real.hosts.hosts import wait_for
+from tests.real.hosts.hosts import SERF, wait_for
 from tests.real.hosts.outages import rejoining
 
 pytestmark = pytest.mark.release
@@ -26,11 +26,11 @@ def test_hook_only_nodes_rejoin_without_the_first_node_and_after_a_long_partitio
         host.do("systemctl stop serf")
     site.pull_plug(db1)
     db2.do("systemctl start serf")
-    wait_for(lambda: db2.run("serf members").returncode == 0, 60, "Serf on db2")
+    wait_for(lambda: db2.run(f"{SERF} members").returncode == 0, 60, "Serf on db2")
     db3.do("systemctl start serf")
 
     def members():
-        return [host.run("serf members").stdout.count("db") for host in (db2, db3)]
+        return [host.run(f"{SERF} members").stdout.count("db") for host in (db2, db3)]
 
     wait_for(lambda: members() == [2, 2], rejoining.LIMIT_S, "db2 and db3 to meet, without any command")
     rejoining.await_decisions([db2, db3], "the restart")

@@ -1,50 +1,191 @@
-"""The manual's steps for requiring an RPC token, on a cluster with a running service."""
+"""Who can use a node after `polity init` and `polity join`, and after `polity protect`."""
 
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.real.hosts.floating import steady_holder
-from tests.real.hosts.hosts import on_all, set_up, wait_for
-from tests.real.hosts.machine import ROOT
-from tests.support.pages import blocks
+from tests.real.hosts.hosts import SERF, install_unit, on_all, set_up, wait_for
+from tests.real.hosts.page import recipe
+from tests.support.releases import exported
+from tests.support.shapes import mismatches
 
-pytestmark = pytest.mark.release
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-PAGE = "operations/security"
-SERF_CONFIG = "/etc/serf/polity-node.json"
-
-
-def require_token(host):
-    page = (ROOT / f"docs/{PAGE}.md").read_text(encoding="utf-8")
-
-    def run_quoted(start):
-        host.do(re.search(f"`({start}[^`]*)`", page)[1], timeout_s=120)
-
-    run_quoted("polity drain")
-    run_quoted("mkdir")
-    run_quoted("chmod")
-    config = json.loads(host.read(SERF_CONFIG)) | {"rpc_auth": host.read("/etc/polity/rpc-token").strip()}
-    host.install(SERF_CONFIG, json.dumps(config), mode=0o600)
-    [settings] = blocks(PAGE, "toml")
-    host.install("/etc/polity/polity.toml", settings + host.read("/etc/polity/polity.toml"))
-    run_quoted("systemctl restart")
-    wait_for(lambda: host.run("polity voters").returncode == 0, 60, "the voters to respond", seen=host.log)
-    assert "Authentication required" in host.run("serf members 2>&1").stdout
-    run_quoted("polity undrain")
+PAGE = "operations/security.md"
+GUEST = "setpriv --reuid=www-data --regid=www-data --init-groups env HOME=/var/www"
+WEB = "/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n"
+HANDLER = '{"event_handlers": ["query:count=serf members | wc -l"]}'
+BEFORE_TOKENS = "2fec0b78"
 
 
-def test_each_node_gets_its_own_token_and_the_service_still_moves(site_of):
+def refusal(host, command, code):
+    done = host.run(command, timeout_s=120)
+    assert done.returncode == code, done
+    return " ".join((done.stdout + done.stderr).split())
+
+
+def warnings(host, prefix=""):
+    findings = json.loads(host.run(f"{prefix} polity doctor --json").stdout)["findings"]
+    return {it["check"]: it["advice"] for it in findings if it["level"] != "ok"}
+
+
+def drained(host):
+    return [it["name"] for it in json.loads(host.run("polity status --json").stdout)["work"]["drained"]]
+
+
+def assert_closed(host):
+    for command in ("recall web", "drain --force", "job logs backup", "rotate-key"):
+        assert "usermod -aG polity www-data" in refusal(host, f"{GUEST} polity {command}", 8)
+    for command in ("keys -list", "members"):
+        assert "Authentication required" in refusal(host, f"{GUEST} serf {command}", 1)
+    token = host.read("/etc/polity/rpc-token").strip()
+    search = "grep -rhs '' /etc/serf /etc/polity /etc/systemd /usr/local/lib/systemd /var/log/units"
+    seen = host.run(f'{GUEST} sh -c "{search}; cat /proc/[0-9]*/cmdline /proc/[0-9]*/environ"').stdout
+    seen += host.do("systemctl show serf polity")
+    assert len(token) == 64
+    assert "rpc_auth_file" in seen
+    assert token not in seen
+
+
+def set_up_without_tokens(site, *options):
+    """Sets the hosts up with the last release that created no token, for the programs of this one."""
+    source = site.shared / "old"
+    source.mkdir()
+    old = f"PYTHONPATH={exported(BEFORE_TOKENS, source)} /opt/polity/bin/python -P -m polity_cli"
+    install_unit(site)
+    first, *others = site.hosts
+    first.do(f"{old} init {' '.join(options)}; cp /var/lib/serf/keyring /run/shared/key", timeout_s=90)
+    for host in others:
+        host.do(f"{old} join 10.0.0.1 </run/shared/key", timeout_s=90)
+    assert first.do(f"{GUEST} serf members")
+
+
+def test_only_root_and_the_group_can_use_a_new_node(site_of):
+    site = site_of(1)
+    host = site["db1"]
+    host.install("/etc/serf/count.json", HANDLER)
+    set_up(site, "--expect 1 --http")
+    assert_closed(host)
+    assert "Response from 'db1': 1" in host.do(f"{SERF} query count")
+    (((_, members),),) = recipe("Using the serf command", PAGE)
+    assert "alive" in host.do(members)
+
+    said = refusal(host, f"{GUEST} polity status", 8)
+    page = re.search(r"http://\S+", said)[0]
+    host.do(f"{GUEST} /usr/bin/python3 -c \"import urllib.request as u; u.urlopen('{page}status')\"")
+    library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().who(\"a\")'"
+    assert "the group polity" in refusal(host, f"{GUEST} {library}", 1)
+    unit = "systemd-run --wait -p User=www-data -p SupplementaryGroups=polity"
+    host.do(f"{unit} polity run lock -- true")
+    host.do(re.search("`(usermod.*?)`", said)[1])
+    assert "log in again" in refusal(host, f"{GUEST.replace('init-groups', 'clear-groups')} polity who a", 8)
+    host.do(f"{GUEST} polity elect a; {GUEST} {library}")
+    host.do("polity job add ask --at @yearly --user www-data -- polity who a; polity job run ask")
+    assert warnings(host, GUEST).keys() == warnings(host).keys()
+
+    again = json.loads(host.do("polity init --json"))
+    assert (again["files"], again["commands"]) == ([], [])
+    assert host.do("polity protect") == "db1 is protected.\n"
+
+    # Configuration management replaces the whole file.
+    host.install("/etc/polity/polity.toml", 'log_level = "debug"\n')
+    host.do("systemctl restart polity; polity elect b --wait")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("mode", ["--agent", "--hook"])
+def test_serf_and_the_agent_may_run_as_other_users(site_of, mode):
+    site = site_of(1)
+    host = site["db1"]
+    host.do("useradd --system --user-group serf")
+    host.install("/etc/serf/count.json", HANDLER)
+    host.install("/etc/systemd/system/serf.service.d/user.conf", "[Service]\nUser=serf\nExecStartPre=\n")
+    agent = "[Service]\nUser=daemon\nEnvironment=POLITY_STATE_DIR=%S/polity\n"
+    host.install("/etc/systemd/system/polity.service.d/user.conf", agent)
+    set_up(site, "--expect 1", mode)
+    assert 'rpc_user = "serf"' in host.read("/etc/polity/polity.toml")
+    assert "Response from 'db1': 1" in host.do(f"{SERF} query count")
+    host.do("polity elect a")
+    assert host.do("stat -c %U /etc/serf/polity.env") == "root\n"
+    assert_closed(host)
+
+
+def test_existing_nodes_are_protected_at_once_and_the_service_still_moves(site_of):
     site = site_of(3)
-    set_up(site)
+    db1, db2, db3 = site.hosts
+    set_up_without_tokens(site)
     for host in site.hosts:
-        host.install("/etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
+        host.install(*WEB)
+        host.install("/etc/serf/count.json", HANDLER)
     on_all(site, "polity service add web")
-    for host in site.hosts:
-        steady_holder(site, "web")
-        require_token(host)
+    steady_holder(site, "web")
+    assert json.loads(db2.do("polity join 10.0.0.1 --json"))["files"] == []
+    assert "`polity protect`" in warnings(db1)["rpc token"]
+    db1.do("serf tags -set rack=7")
+    db2.do("polity elect primary")
+    assert "holds elected roles" in refusal(db2, "polity protect", 3)
+    assert (db2.read("/etc/polity/rpc-token"), drained(db2)) == ("", [])
+    db2.do("polity resign primary")
+    db1.do("systemd-run --unit=mine polity watch")
+    wait_for(lambda: "in mine.service" in db1.do("polity protect --dry-run"), 60, "the watcher to connect")
+
+    with ThreadPoolExecutor() as pool:
+        said = list(pool.map(lambda host: host.do("polity protect", timeout_s=400), site.hosts))
+    assert said[0].startswith("db1 is protected, and can run services and jobs again.\n")
+    assert re.findall(r"in (\S+\.service)", "".join(said)) == ["mine.service"]
+    assert drained(db1) == []
+    assert len({host.read("/etc/polity/rpc-token") for host in site.hosts}) == 3
+    assert_closed(db1)
+    assert "rpc token" not in warnings(db1)
+    assert "rack=7" in db1.do(f"{SERF} members")
+    assert "Response from 'db3': 3" in db3.do(f"{SERF} query -node db3 count")
     holder = steady_holder(site, "web")
     target = site.hosts[holder.number % 3]
     holder.do(f"polity transfer web --to {target.name} --until-up")
     assert [host for host in site.hosts if host.runs("web.service", "sleep infinity")] == [target]
+
+
+@pytest.mark.release
+def test_an_interrupted_command_continues_and_keeps_the_operators_drain(site_of):
+    site = site_of(3)
+    db1, db2, _ = site.hosts
+    set_up_without_tokens(site)
+    stuck = '#!/bin/sh\n[ "$1" != restart ] || { touch /run/stuck; sleep 600; }\nexec /bin/systemctl "$@"\n'
+    db1.install("/opt/stuck/systemctl", stuck, mode=0o755)
+    first = db1.start(["sh", "-c", "echo $$ >/run/pid; PATH=/opt/stuck:$PATH exec polity protect"])
+    wait_for(lambda: db1.run("ls /run/stuck").returncode == 0, 120, "the files to be written")
+    assert "another `polity protect`" in refusal(db1, "polity protect", 8)
+    db1.do("kill -KILL -$(cat /run/pid)")
+    first.communicate()
+    assert "`polity protect`" in warnings(db1)["serf"]
+    assert "`polity protect`" in refusal(db1, "polity init", 7)
+    assert drained(db2) == ["db1"]
+    answer = json.loads(db1.do("polity protect --json", timeout_s=200))
+    assert (answer["outcome"], answer["files"], mismatches(answer)) == ("protected", [], [])
+    assert drained(db1) == []
+    assert_closed(db1)
+
+    db2.do("polity drain --reason 'new disk'; polity protect", timeout_s=200)
+    assert drained(db2) == ["db2"]
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("mode", ["--agent", "--hook"])
+def test_the_only_voter_is_protected_without_a_drain(site_of, mode):
+    site = site_of(1)
+    host = site["db1"]
+    assert "not set up yet" in refusal(host, "polity protect", 8)
+    set_up_without_tokens(site, "--expect 1", mode)
+    if mode == "--agent":
+        host.install(*WEB)
+        host.do("polity service add web")
+    hint = re.search("`(polity protect .*?)`", refusal(host, "polity protect", 3))[1]
+    host.do(hint, timeout_s=200)
+    assert_closed(host)
+    host.do("polity elect a")
+    if mode == "--agent":
+        wait_for(lambda: host.runs("web.service", "sleep infinity"), 90, "the service", seen=host.log)
+    assert json.loads(host.do("polity init --json"))["files"] == []

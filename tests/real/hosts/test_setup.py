@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.real.hosts.hosts import KEY, install_unit, wait_for
+from tests.real.hosts.hosts import KEY, SERF, install_unit, wait_for
 from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
@@ -75,7 +75,7 @@ def test_each_mistake_is_explained_and_the_third_voter_bootstraps_the_cluster(ne
     db3.do("polity init --expect 5")  # by mistake
     assert answer(db3, JOIN)["outcome"] == "ready"
     assert quorum(db1) == (2, ["db1", "db2", "db3"])
-    assert "polity-join" not in db1.do("serf members")
+    assert "polity-join" not in db1.do(f"{SERF} members")
     again = answer(db1, "polity init")
     assert (again["outcome"], again["files"], again["commands"]) == ("ready", [], [])
     assert db1.property("serf", "MainPID") == serf
@@ -121,7 +121,7 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     ]
     for host, settings in own.items():
         assert json.loads(host.read("/etc/serf/mine.json")) == settings
-    tags = json.loads(db2.do("serf members -name one -format json"))["members"][0]["tags"]
+    tags = json.loads(db2.do(f"{SERF} members -name one -format json"))["members"][0]["tags"]
     assert (tags["rack"], tags["load"]) == ("7", "low")
     assert db2.property("serf", "MainPID") == serf
     db2.do("systemctl restart serf")  # which fails with both tags and a tags_file
@@ -137,10 +137,13 @@ def test_without_systemd_the_commands_say_what_to_start_and_the_agents_bootstrap
         command = "polity init" if host.name == "db1" else JOIN
         found = answer(host, f"unshare -m sh -c 'mount -t tmpfs tmpfs /run/systemd; \"$@\"' - {command}")
         assert found["outcome"] == "not_started"
-        assert found["by_hand"] == ["serf agent -config-dir=/etc/serf", "polity agent"]
+        assert found["by_hand"] == [
+            "SERF_RPC_AUTH=$(cat /etc/polity/rpc-token) serf agent -config-dir=/etc/serf",
+            "polity agent",
+        ]
         for line in found["by_hand"]:
-            host.do(f"systemd-run {line}")
-        wait_for(lambda: host.run("serf members").returncode == 0, 20, "Serf")  # noqa: B023
+            host.do(f"setsid -f sh -c '{line}' >/dev/null 2>&1")
+        wait_for(lambda: host.run(f"{SERF} members").returncode == 0, 20, "Serf")  # noqa: B023
         host.do("cp /var/lib/serf/keyring /run/shared/key")
     wait_for(lambda: site["db1"].run("polity voters").returncode == 0, 30, "the bootstrap")
     wait_for(lambda: quorum(site["db1"]) == (2, ["db1", "db2", "db3"]), 10, "all voters")
@@ -174,7 +177,7 @@ def test_repeating_setup_neither_creates_a_second_cluster_nor_isolates_a_node(ne
         "systemctl stop polity serf; rm -r /etc/serf/* /var/lib/serf; ip route del unreachable 10.0.0.2/31"
     )
     db1.do("polity init; cp /var/lib/serf/keyring /run/shared/key")
-    wait_for(lambda: "db1" not in db2.do("serf members -status alive"), 30, "db2 to miss the old db1")
+    wait_for(lambda: "db1" not in db2.do(f"{SERF} members -status alive"), 30, "db2 to miss the old db1")
     assert "is already in another cluster" in refusal(db2, JOIN, 2)
     db2.do("systemctl stop polity serf")
     assert "belongs to a different cluster" in refusal(db2, JOIN, 8)
@@ -239,7 +242,7 @@ def test_new_node_is_not_refused_although_the_quorum_needs_the_old_name(hosts):
     done = db2.run(f"{JOIN} --new-node --name other --timeout 5", timeout_s=90)  # it finds no quorum
     assert "moved the files of db2" in done.stderr, done
     assert "warning: could not ask" not in done.stderr
-    wait_for(lambda: "other" in db1.do("serf members -status alive"), 60, "the new node to join Serf")
+    wait_for(lambda: "other" in db1.do(f"{SERF} members -status alive"), 60, "the new node to join Serf")
 
 
 @pytest.mark.release
@@ -260,7 +263,7 @@ def test_init_refuses_beside_a_former_ledger_and_its_hint_works(hosts, way):
     for option in ("--dry-run", ""):
         said = refusal(db1, f"polity init {option}", 8)
         assert "polity@db1.ledger belongs to a cluster" in " ".join(said.split())
-    assert db1.do("ls /etc/serf") == ""
+    assert db1.do("ls /etc/serf") == "polity.env\n"
     db1.do("polity init --expect 1 --dry-run")
 
     if way == "old names":

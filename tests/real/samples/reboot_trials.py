@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from tests.real.hosts.floating import steady_holder
-from tests.real.hosts.hosts import set_up, wait_for
+from tests.real.hosts.hosts import SERF, set_up, wait_for
 from tests.real.hosts.machine import SAMPLES, Site
 from tests.real.netns.namespace import ENV
 from tests.real.samples.reboot_work import (
@@ -76,7 +76,7 @@ def test_a_client_is_served_after_all_reboots(site_of: Callable[[int], Site]) ->
     with powered(site) as power:
         served_s = [time.monotonic()]
         with meanwhile(lambda: is_served(site) and served_s.append(time.monotonic()), 0.1):
-            site["db2"].do("serf query reboot")
+            site["db2"].do(f"{SERF} query reboot")
             wait_until_done(site, power, ALL)
         served_s.append(time.monotonic())  # an outage at the end counts too
     holder = steady_holder(site, "web")
@@ -95,7 +95,7 @@ def test_three_nodes_with_three_seats_and_a_service_reboot_in_turn(site_of: Call
     allow_three_seats(site)
     steady_holder(site, "web")
     with powered(site) as power:
-        assert site["db2"].do("serf query reboot").count("waits for its turn") == 3
+        assert site["db2"].do(f"{SERF} query reboot").count("waits for its turn") == 3
         wait_until_done(site, power, ALL)
         assert (turns(site), power.most_down) == (ALL, 1)
 

@@ -13,7 +13,7 @@ import pytest
 
 from tests.real.hosts.fixtures import Sites
 from tests.real.hosts.floating import ADDRESS, steady_holder
-from tests.real.hosts.hosts import on_all, set_up, wait_for
+from tests.real.hosts.hosts import SERF, on_all, set_up, wait_for
 from tests.real.hosts.machine import Host, Site
 from tests.real.samples import reboots
 from tests.real.samples.reboot_work import (
@@ -93,7 +93,7 @@ def test_one_command_reboots_all_nodes_while_services_and_jobs_continue(site: Si
     wait_for(lambda: is_served(site), 30, "nginx to answer")
     wait_for(lambda: time.time() % 60 > 30, 60, "a slot to be near")
     first_minute = int(time.time()) // 60 + 1
-    assert site["db2"].do("serf query reboot").count("waits for its turn") == 3
+    assert site["db2"].do(f"{SERF} query reboot").count("waits for its turn") == 3
     wait_until_done(site, power, ALL)
     assert (drained(site["db1"]), power.most_down) == ({}, 1)
     steady_holder(site, "web")

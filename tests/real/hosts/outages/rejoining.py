@@ -12,7 +12,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.real.hosts.hosts import KEY, install_unit, wait_for
+from tests.real.hosts.hosts import KEY, SERF, install_unit, wait_for
 from tests.real.hosts.machine import Site
 
 LIMIT_S = 30
@@ -105,13 +105,13 @@ class Outages:
     def _boot(self, host):
         """Serf has made its first calls before the next host starts."""
         self._site.plug_in(host)
-        wait_for(lambda: host.run("serf members").returncode == 0, 60, f"Serf on {host.name}")
+        wait_for(lambda: host.run(f"{SERF} members").returncode == 0, 60, f"Serf on {host.name}")
         time.sleep(self._rng.uniform(0, 4))
 
     def _await_solitude(self):
         def is_everybody_alone():
             running = [host for host in self._site.hosts if host.is_on]
-            return all(host.do("serf members -status alive").count("\n") == 1 for host in running)
+            return all(host.do(f"{SERF} members -status alive").count("\n") == 1 for host in running)
 
         wait_for(is_everybody_alone, 120, "Serf to give the other nodes up")
 

@@ -1,0 +1,170 @@
+"""Implements `polity protect`, which gives an existing node the RPC token that a new node gets."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Options, json_option, seconds_option
+from polity_cli.errors import PolityError, StillWorking, Unfit
+from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
+from polity_cli.setup import protection, services
+from polity_cli.setup.admission import current_keys
+from polity_cli.setup.files import SetupChanges, plan_changes
+from polity_cli.setup.machine import GROUP, LocalMachine, Paths, inspect_machine
+from polity_cli.setup.node import NodeSetup, SetupRequest, decide_node
+from polity_cli.setup.readiness import NodeReadiness
+from polity_cli.setup.start import start_node
+from polity_cli.setup.token_restart import TemporaryDrain, other_clients, units_to_restart
+from polity_cli.system import locks
+from polity_cli.system.clock import Deadline
+from polity_cli.system.manual import manual_page
+from polity_cli.system.systemd import systemctl
+
+_LOCK = "/run/polity-protect.lock"
+_START_S = 60.0
+"""How long the node may take to come back, as long as `polity join` waits by default."""
+
+
+@click.command(
+    cls=Command,
+    short_help="Let only root and the group polity use this node.",
+    exits=(2, 3, 5, 6, 7, 8, 130),
+    meanings={3: "the node could not be drained, or you must restart Serf or `polity agent` yourself"},
+    example="polity protect",
+)
+@click.option("--no-drain", is_flag=True, help="Restart this node's services instead of moving them away.")
+@click.option("--dry-run", is_flag=True, help="Show the files and programs, without changing anything.")
+@seconds_option("--timeout", TIMEOUT_S, "How long to wait for the drain.")
+@json_option
+def protect(no_drain: bool, dry_run: bool, timeout: float, as_json: bool) -> int:
+    """Make this node's Serf require an RPC token that only root and the group polity can read.
+
+    `polity init` and `polity join` do this on a new node. Run this command on each node that they set up
+    without a token. It drains the node, writes the token, restarts Serf, `polity agent` and the supervisors,
+    and undrains the node. It then lists the other programs that you must restart.
+
+    Programs of other users lose their access until you add these users to the group. The command is safe to
+    repeat, and continues after an interruption.
+    """
+    with open_invocation("protect", Options(as_json=as_json)) as invocation, _exclusively():
+        invocation.interruption.abort_on_signal()
+        machine = _own_machine()
+        node = decide_node(machine, SetupRequest(), None)
+        changes = plan_changes(machine, node, current_keys(machine), protects=True)
+        needs_restart = changes.restarts_serf or machine.serf is None
+        drain = TemporaryDrain(invocation.interruption, lambda text: terminal.say(f"polity: waiting: {text}"))
+        if needs_restart and not (no_drain or dry_run):
+            _drain(drain, machine, Deadline(timeout))
+            machine = _own_machine()  # a drain can take an hour
+            changes = plan_changes(machine, node, current_keys(machine), protects=True)
+        drop_in = protection.missing_drop_in(machine, changes)
+        paths = [*drop_in, *(file.path for file in changes.files)]
+        units = units_to_restart(machine, node) if needs_restart else []
+        programs = list(other_clients(machine.settings.rpc_addr, units)) if needs_restart else []
+        data = {"node": node.name, "files": paths, "restarted": units, "programs": programs}
+        if dry_run:
+            lines = [f"would drain {node.name}"] if needs_restart and not no_drain else []
+            lines += [f"would write {path}" for path in paths]
+            lines += [f"would restart {unit}" for unit in units]
+            lines += [f"you would need to restart {program}" for program in programs]
+            text = "\n".join(lines) or "nothing to change"
+            return invocation.report(Answer({"outcome": "dry_run", **data}, text))
+        by_hand = services.plan_steps(machine, node, changes).by_hand
+        protection.create_group(machine, changes)
+        services.write_drop_ins(drop_in)
+        services.write_files(machine, changes)
+        for path in paths:
+            terminal.say(f"wrote {path}")
+        to_restart = _listing("Restart these programs, so that they read the token:", programs)
+        try:
+            _restart(machine, node, changes, units, by_hand)
+            drain.end(changes.settings, Deadline(_START_S))
+        except PolityError as error:
+            error.hint = ". ".join(filter(None, [error.hint, "Then run `polity protect` again to finish"]))
+            return invocation.report(Answer({"outcome": "incomplete", **data}, "\n".join(to_restart), error))
+        text = "\n".join([*_summary(node, changes, was_undrained=drain.was_undrained), *to_restart])
+        return invocation.report(Answer({"outcome": "protected", **data}, text))
+
+
+@contextmanager
+def _exclusively() -> Iterator[None]:
+    """Keep a second command from restarting the node after this one has undrained it. Raises Unfit."""
+    if os.geteuid() != 0:
+        raise Unfit("only root can protect a node", hint="use sudo")
+    if (lock := locks.acquire(_LOCK)) is None:
+        raise Unfit("another `polity protect` is running on this node", hint="wait until it has finished")
+    try:
+        yield
+    finally:
+        locks.release(lock)
+
+
+def _own_machine() -> LocalMachine:
+    machine = inspect_machine(Paths(), may_lack_token=True)
+    if machine.is_foreign:
+        raise Unfit(
+            "you have configured this node's Serf yourself, and polity does not change its settings",
+            hint=f"set rpc_auth as described in {manual_page('operations/security.md')}",
+        )
+    if not machine.has_own_serf:
+        raise Unfit(
+            "this node is not set up yet",
+            hint="run `polity init` or `polity join ADDRESS`, which also protect it",
+        )
+    return machine
+
+
+def _drain(drain: TemporaryDrain, machine: LocalMachine, deadline: Deadline) -> None:
+    settings = machine.settings
+    if machine.serf and not machine.serf.has_token:  # an interrupted command may have written the token
+        settings = settings._replace(rpc_auth=None)
+    try:
+        done = drain.begin(settings, deadline)
+    except PolityError as error:
+        # The drain's own hints refer to options that this command does not have.
+        error.hint = (
+            "no token was added. Fix this and try again, or run `polity protect --no-drain`, which restarts "
+            "this node's services. To give up, run `polity undrain`"
+        )
+        raise
+    for warning in done.doubts:
+        terminal.say(f"polity: {terminal.printable(warning)}")
+    terminal.say(terminal.printable(f"{done.node} is drained"))
+
+
+def _restart(
+    machine: LocalMachine, node: NodeSetup, changes: SetupChanges, units: list[str], by_hand: list[str]
+) -> None:
+    """Restart the units, and wait until the node works. Raises PolityError."""
+    # In one transaction, systemd stops the supervisors before Serf, and finishes even if this process dies.
+    if units:
+        systemctl("restart", "--", *units)
+    if by_hand:
+        raise StillWorking(
+            "the token is written, but systemd does not manage all programs of this node",
+            hint=f"start {' and '.join(f'`{command}`' for command in by_hand)}",
+        )
+    ready = NodeReadiness(
+        changes.settings,
+        node,
+        Deadline(_START_S),
+        lambda what: terminal.status_line.start(f"waiting for {what}"),
+        is_sole_voter=False,
+    )
+    start_node(machine, node, changes, services.Steps([], [], [], []), None, ready)
+
+
+def _summary(node: NodeSetup, changes: SetupChanges, *, was_undrained: bool) -> Iterator[str]:
+    yield f"{node.name} is protected{', and can run services and jobs again' if was_undrained else ''}."
+    if changes.group:
+        yield f"Other users' programs and cron jobs need the group {GROUP}: `usermod -aG {GROUP} USER`."
+        yield "When all nodes are protected, run `polity rotate-key`, because local users could read the key."
+
+
+def _listing(title: str, items: list[str]) -> list[str]:
+    return [title, *(f"  {item}" for item in items)] if items else []

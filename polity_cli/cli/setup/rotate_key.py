@@ -1,0 +1,33 @@
+"""Implements `polity rotate-key`, which replaces Serf's encryption key on all nodes."""
+
+import click
+
+from polity_cli.cli.common.answer import Answer
+from polity_cli.cli.common.invocation import open_invocation
+from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
+from polity_cli.core.client.connect import connect_to_serf
+from polity_cli.setup.key_rotation import replace_keys
+from polity_cli.system.waits import waiting_for
+
+
+@click.command(
+    "rotate-key",
+    cls=Command,
+    short_help="Replace the cluster's encryption key without downtime.",
+    exits=(2, 7, 8, 130),
+    example="polity rotate-key",
+)
+@click.option("--force", is_flag=True, help="Continue although nodes are down, and lock them out.")
+@json_option
+@with_location
+def rotate_key(force: bool, as_json: bool, location: Location) -> int:
+    """Install a new encryption key on all nodes, and remove the old keys. Run this on one node.
+
+    Unlike `serf keys`, this command keeps the keys out of the process list. It is safe to repeat.
+    """
+    with open_invocation("rotate-key", Options(as_json=as_json, location=location)) as invocation:
+        invocation.interruption.abort_on_signal()
+        with connect_to_serf(invocation.settings) as serf, waiting_for("the nodes to change their keys"):
+            count = replace_keys(serf, invocation.settings, force=force)
+        text = f"the new encryption key is in use on {count} node{'s' if count != 1 else ''}"
+        return invocation.report(Answer({"outcome": "rotated", "nodes": count}, text))
