@@ -31,6 +31,7 @@ from polity_cli.setup.start import start_node
 from polity_cli.system import precedence_units
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import systemctl
+from polity_cli.system.unit_files import read
 
 _USUAL_VOTERS = 9
 _OPTIONS = (
@@ -140,7 +141,7 @@ def set_up(
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
         lines += [f"would let the group {changes.group} control the cluster"] if changes.group else []
         lines += [f"would write {path}" for path in unit_paths]
-        lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
+        lines += [*_preview(machine, changes), *(f"would run {command}" for command in commands)]
         lines += [f"you would need to run: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _describe_ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
@@ -185,11 +186,14 @@ def set_up(
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
 
-def _preview(changes: SetupChanges) -> Iterator[str]:
+def _preview(machine: LocalMachine, changes: SetupChanges) -> Iterator[str]:
+    """Yield the files' contents, without the operator's lines in polity.toml, which may have a secret URL."""
+    own_lines = read(machine.paths.config).splitlines()
     for file in changes.files:
         yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
         if not file.is_secret:
-            yield from (f"  {line}" for line in file.text.splitlines() if line and not line.startswith("#"))
+            hidden = own_lines if file.path == machine.paths.config else []
+            yield from (f"  {line}" for line in file.text.splitlines() if line and line not in hidden)
 
 
 def _describe_node(node: NodeSetup) -> str:

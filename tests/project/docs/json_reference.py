@@ -750,13 +750,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     "init": _SETUP,
     "join": _SETUP,
     "protect": (
-        Key("outcome", "protected|incomplete|dry_run"),
+        Key("outcome", "protected|incomplete|dry_run", "`incomplete`: the token is written; see `error`"),
         Key("node", "text"),
         Key("files", "[text]"),
         _more("restarted", "[text]", "the units"),
         _more("programs", "[text]", "the processes that you must restart"),
     ),
-    "rotate-key": (Key("outcome", "rotated"), Key("nodes", "count")),
+    "rotate-key": (Key("outcome", "rotated"), Key("nodes", "count", "how many use the new key")),
     "found": (
         Key(
             "outcome",

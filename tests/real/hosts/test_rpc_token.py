@@ -67,6 +67,9 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     site = site_of(1)
     host = site["db1"]
     host.install("/etc/serf/count.json", HANDLER)
+    host.install("/etc/polity/polity.toml", '[notify]\nurl = "http://127.0.0.1:1/SECRET"\n', mode=0o600)
+    assert "SECRET" not in host.do("polity init --dry-run; rm /etc/polity/polity.toml")
+    assert "\npolity:" not in host.read("/etc/group")
     set_up(site, "--expect 1 --http")
     assert_closed(host)
     assert "Response from 'db1': 1" in host.do(f"{SERF} query count")
