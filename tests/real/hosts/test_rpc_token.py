@@ -81,8 +81,9 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     host.do(f"{GUEST} /usr/bin/python3 -c \"import urllib.request as u; u.urlopen('{page}status')\"")
     library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().who(\"a\")'"
     assert "the group polity" in refusal(host, f"{GUEST} {library}", 1)
-    unit = "systemd-run --wait -p User=www-data -p SupplementaryGroups=polity"
-    host.do(f"{unit} polity run lock -- true")
+    unit = "Type=oneshot\nUser=www-data\nSupplementaryGroups=polity\nExecStart=polity run lock -- true"
+    host.install("/etc/systemd/system/task.service", f"[Service]\n{unit}\n")
+    host.do("systemctl start task")
     host.do(re.search("`(usermod.*?)`", said)[1])
     assert "log in again" in refusal(host, f"{GUEST.replace('init-groups', 'clear-groups')} polity who a", 8)
     host.do(f"{GUEST} polity elect a; {GUEST} {library}")
