@@ -123,13 +123,14 @@ def _drain(drain: TemporaryDrain, machine: LocalMachine, deadline: Deadline) -> 
     settings = machine.settings
     if machine.serf and not machine.serf.has_token:  # an interrupted command may have written the token
         settings = settings._replace(rpc_auth=None)
+    terminal.say("draining this node; if its services cannot move, interrupt this and add --no-drain")
     try:
         done = drain.begin(settings, deadline)
     except PolityError as error:
         # The drain's own hints refer to options that this command does not have.
         error.hint = (
-            "no token was added. Fix this and try again, or run `polity protect --no-drain`, which restarts "
-            "this node's services. To give up, run `polity undrain`"
+            "this node is not protected yet. Run `polity protect --no-drain` to restart its services in "
+            "place, or `polity drain` for advice on moving them. If it stays drained, run `polity undrain`"
         )
         raise
     for warning in done.doubts:

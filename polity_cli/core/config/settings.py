@@ -20,7 +20,6 @@ from polity_cli.core.config.file import locate, read_config, read_text, setting_
 from polity_cli.core.config.http import HttpSettings, http_settings
 from polity_cli.core.config.notify import NotifySettings, notify_settings
 from polity_cli.core.config.paths import expanded
-from polity_cli.core.config.token_group import not_in_group_error
 from polity_cli.core.config.watch import WatchSettings, watch_settings
 from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
@@ -245,7 +244,9 @@ def _read_token(
     try:
         token = unquoted(read_text(path))
     except OSError as error:
-        if isinstance(error, PermissionError) and (refusal := not_in_group_error(path, http)):
+        from polity_cli.core.config.token_group import group_error  # noqa: PLC0415 - no election needs it
+
+        if isinstance(error, PermissionError) and (refusal := group_error(path, http)):
             raise refusal from error
         raise BadConfiguration(
             f"cannot read Serf's RPC token from {path}: {error.strerror}",

@@ -13,7 +13,7 @@ with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
 
 
-def not_in_group_error(path: str, http: HttpSettings | None) -> BadConfiguration | None:
+def group_error(path: str, http: HttpSettings | None) -> BadConfiguration | None:
     """Return the error for a token file that this process cannot read, or None if no group would help."""
     try:
         info = os.stat(path)
