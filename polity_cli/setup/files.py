@@ -39,6 +39,7 @@ _INITIAL_SERF_SETTINGS = {
     "rejoin_after_leave": True,
     "log_level": "warn",  # `info` logs several lines for each query
 }
+SECRET_SETTINGS = ("rpc_auth", "encrypt_key")
 _NEED_RESTART = ("node_name", "bind", "keyring_file", "event_handlers", "rpc_auth")
 """Serf's RPC can set tags and join nodes, but cannot change these."""
 
@@ -119,7 +120,7 @@ def plan_changes(
     environment = list(_environment_file(machine, settings, protects=protects))
     files += environment
     for path, new in serf_files.items():
-        is_secret = "rpc_auth" in new or "encrypt_key" in new
+        is_secret = not new.keys().isdisjoint(SECRET_SETTINGS)
         if new != config.sources.get(path) or (is_secret and is_public(path)):
             files.append(NewFile(path, json.dumps(new, indent=2) + "\n", is_secret))
     differs = any(

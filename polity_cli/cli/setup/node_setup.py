@@ -1,5 +1,6 @@
 """Provides the options, final steps and output that `polity init` and `polity join` share."""
 
+import json
 import os
 from collections.abc import Callable, Iterator
 from functools import wraps
@@ -22,7 +23,7 @@ from polity_cli.errors import Unfit
 from polity_cli.setup import clone, first_run, protection, services
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
-from polity_cli.setup.files import SetupChanges
+from polity_cli.setup.files import SECRET_SETTINGS, SetupChanges
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
 from polity_cli.setup.node import NodeSetup, SetupRequest
 from polity_cli.setup.readiness import BootstrapProgress, NodeReadiness
@@ -187,13 +188,21 @@ def set_up(
 
 
 def _preview(machine: LocalMachine, changes: SetupChanges) -> Iterator[str]:
-    """Yield the files' contents, without the operator's lines in polity.toml, which may have a secret URL."""
-    own_lines = read(machine.paths.config).splitlines()
+    """Describe the files without their secrets, because the output may go into a log."""
     for file in changes.files:
-        yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
-        if not file.is_secret:
-            hidden = own_lines if file.path == machine.paths.config else []
-            yield from (f"  {line}" for line in file.text.splitlines() if line and line not in hidden)
+        if file.path == machine.node_file:
+            shown = {
+                key: "..." if key in SECRET_SETTINGS else value
+                for key, value in json.loads(file.text).items()
+            }
+            lines = json.dumps(shown, indent=2).splitlines()
+        elif file.path == machine.paths.config:  # the operator's lines may have a secret URL
+            own_lines = read(file.path).splitlines()
+            lines = [line for line in file.text.splitlines() if line and line not in own_lines]
+        else:
+            lines = [] if file.is_secret else file.text.splitlines()
+        yield f"would write {file.path}{':' if lines else ', which is secret'}"
+        yield from (f"  {line}" for line in lines)
 
 
 def _describe_node(node: NodeSetup) -> str:

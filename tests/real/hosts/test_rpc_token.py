@@ -68,7 +68,8 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     host = site["db1"]
     host.install("/etc/serf/count.json", HANDLER)
     host.install("/etc/polity/polity.toml", '[notify]\nurl = "http://127.0.0.1:1/SECRET"\n', mode=0o600)
-    assert "SECRET" not in host.do("polity init --dry-run; rm /etc/polity/polity.toml")
+    plan = host.do("polity init --dry-run; rm /etc/polity/polity.toml")
+    assert ('"rpc_auth": "..."' in plan, re.search("SECRET|[0-9a-f]{64}", plan)) == (True, None)
     assert "\npolity:" not in host.read("/etc/group")
     set_up(site, "--expect 1 --http")
     assert_closed(host)
@@ -79,7 +80,7 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     said = refusal(host, f"{GUEST} polity status", 8)
     page = re.search(r"http://\S+", said)[0]
     host.do(f"{GUEST} /usr/bin/python3 -c \"import urllib.request as u; u.urlopen('{page}status')\"")
-    library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().who(\"a\")'"
+    library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().holder(\"a\")'"
     assert "the group polity" in refusal(host, f"{GUEST} {library}", 1)
     unit = "Type=oneshot\nUser=www-data\nSupplementaryGroups=polity\nExecStart=polity run lock -- true"
     host.install("/etc/systemd/system/task.service", f"[Service]\n{unit}\n")
