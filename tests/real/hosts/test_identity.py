@@ -10,7 +10,7 @@ from tests.real.hosts.machine import ROOT
 
 pytestmark = pytest.mark.release
 
-DISK = "etc/serf var/lib/serf var/lib/polity"
+DISK = "etc/polity etc/serf var/lib/serf var/lib/polity"
 
 
 @pytest.mark.alone
