@@ -80,7 +80,7 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     said = refusal(host, f"{GUEST} polity status", 8)
     page = re.search(r"http://\S+", said)[0]
     host.do(f"{GUEST} /usr/bin/python3 -c \"import urllib.request as u; u.urlopen('{page}status')\"")
-    library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().elect(\"a\")'"
+    library = "/opt/polity/bin/python -c 'import polity_cli; polity_cli.Polity().query_role(\"a\")'"
     assert "the group polity" in refusal(host, f"{GUEST} {library}", 1)
     unit = "Type=oneshot\nUser=www-data\nSupplementaryGroups=polity\nExecStart=polity run lock -- true"
     host.install("/etc/systemd/system/task.service", f"[Service]\n{unit}\n")
