@@ -95,6 +95,14 @@ def _signals_as_in_a_terminal() -> None:
             signal.signal(number, lambda *_: None)
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _without_this_machines_token() -> Iterator[None]:
+    """Keeps the tests from finding the RPC token if this machine is a protected node."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("polity_cli.core.config.settings._PROTECTION_FILES", ("/nonexistent", "/nonexistent"))
+        yield
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _without_earlier_garbage() -> None:
     """Closes the files that earlier modules have left to the garbage collector, which rarely runs here."""
