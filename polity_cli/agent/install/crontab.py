@@ -80,7 +80,8 @@ class Crontab:
         command = _command_line(words)
         new = []
         for schedule in _SCHEDULES:
-            old = next((entry for entry in entries if entry.schedule == schedule), None)
+            is_at_boot = schedule == "@reboot"
+            old = next((entry for entry in entries if (entry.schedule == "@reboot") == is_at_boot), None)
             new.append(f"{schedule} {old.before}{command}{old.after}" if old else f"{schedule} {command}")
         removed = {entry.line for entry in entries}
         lines = [line for number, line in enumerate(self._lines) if number not in removed]

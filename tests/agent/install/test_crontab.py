@@ -52,6 +52,13 @@ def test_an_entry_keeps_its_place_delay_and_redirection_but_not_its_token():
     )
 
 
+def test_an_entry_with_another_schedule_keeps_its_variables_and_redirection():
+    crontab = Crontab("*/5 * * * * A=1 polity agent --detach >>log 2>&1 # mine\n")
+    assert crontab.with_agent(crontab.entries, WORDS) == (
+        "@reboot /bin/polity agent --detach\n* * * * * A=1 /bin/polity agent --detach >>log 2>&1 # mine\n"
+    )
+
+
 @pytest.mark.parametrize(
     "command",
     [
