@@ -110,7 +110,11 @@ def uninstall(options: Options, report: Report) -> None:
             report(f"stopped and removed the systemd unit {agent_unit.name}")
         is_left_to_unit = installed.commands and other_setup(wanted)
         running = identify_agent(settings)
-        if running and (running.log or not is_left_to_unit):
+        if running and _is_another_users(running):  # whose own crontab would start it again
+            if not installed.commands:
+                _check_replaceable(running, installed)
+            report(f"did not stop the agent, {running.process}, which belongs to another user")
+        elif running and (running.log or not is_left_to_unit):
             stop_agent(settings)
             report(f"stopped the agent, {running.process}")
         elif not installed.commands:
@@ -150,11 +154,15 @@ def _installed_settings(installed: Installation, wanted: Settings) -> Settings:
     return wanted
 
 
+def _is_another_users(running: RunningAgent) -> bool:
+    return running.uid not in (None, os.geteuid())
+
+
 def _check_replaceable(running: RunningAgent | None, installed: Installation) -> None:
     if running is None:
         return
     problem = f"nothing was changed, because the agent, {running.process},"
-    if running.uid not in (None, os.geteuid()):
+    if _is_another_users(running):
         raise Unfit(f"{problem} belongs to another user", hint="run this command as that user")
     if not running.has_replied:
         raise Unfit(f"{problem} does not respond", hint=running.kill_hint)
@@ -264,11 +272,12 @@ def _install_entries(installed: Installation, new_crontab: str, report: Report) 
             write_crontab(installed.crontab.text, new_crontab)
         except Unfit as error:
             return error
-        report(
-            "updated the agent's entries in your crontab"
-            if installed.entries
-            else "added two entries to your crontab, which restart the agent after a crash or a reboot"
-        )
+        if installed.entries:
+            report("updated the agent's entries in your crontab")
+        elif is_cron_running():
+            report("added two entries to your crontab, which restart the agent after a crash or a reboot")
+        else:
+            report("added two entries to your crontab, which take effect once cron runs")
     return None
 
 

@@ -96,8 +96,13 @@ def test_cron_restarts_the_agent_with_the_settings_of_the_shell(site):
     assert agents(host) == before
     assert "restarted the agent" in host.do(as_ops(f"{INSTALL} --expect 4"))
     assert crontab(host).count("--vote --expect 4 --zone a --detach") == 2
-    as_root = f"HOME=/root {SERF_ENV} {INSTALL}"
-    assert "belongs to another user" in host.run(f"mount -t tmpfs tmpfs /root && {as_root}").stderr
+    host.do("mount -t tmpfs tmpfs /root")
+    before = agents(host)
+    for option in "--install", "--uninstall":
+        assert "belongs to another user" in host.run(f"HOME=/root {SERF_ENV} polity agent {option}").stderr
+    host.do("echo '@reboot polity agent --detach' | crontab -")
+    assert "belongs to another user" in host.do(f"HOME=/root {SERF_ENV} polity agent --uninstall")
+    assert (host.do("crontab -l"), agents(host)) == ("", before)
 
     power_cut(site)
     wait_for_holder(host)
@@ -152,6 +157,7 @@ def test_without_cron_a_user_unit_runs_the_agent_after_a_power_cut(site):
     host.do(USER_MANAGERS)
     done = host.run(as_ops(f"{SHELL} {INSTALL} --zone a"))
     assert (done.returncode, len(agents(host))) == (8, 1), done.stderr
+    assert "which take effect once cron runs" in done.stdout
     host.do(as_ops(FIRST_ELECTION))
     host.do(re.search(r"`sudo (.*?)`", done.stderr)[1])
     assert "installed the systemd unit" in host.do(as_ops(f"{SHELL} {INSTALL}"))
