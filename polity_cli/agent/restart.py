@@ -48,11 +48,22 @@ def record_redirect(settings: Settings, load_settings: Callable[..., Settings]) 
                 )
 
 
+def redirect_of(namespace: str, rpc_addr: str) -> tuple[str, str]:
+    """Return the namespace and address that the user's shell meant instead, or two empty strings.
+
+    A redirect no longer applies once this agent has run.
+    """
+    if recorded_state_dir(namespace, rpc_addr):
+        return "", ""
+    meant_namespace, _, meant_addr = read_record(record_path(REDIRECT, namespace, rpc_addr)).partition(" ")
+    return meant_namespace, meant_addr
+
+
 def check_not_redirected(settings: Settings) -> None:
     """Raise BadConfiguration if the user's shell meant another agent, and this one has never run."""
-    path = record_path(REDIRECT, settings.namespace, settings.rpc_addr)
-    namespace, _, rpc_addr = read_record(path).partition(" ")
-    if namespace and not recorded_state_dir(settings.namespace, settings.rpc_addr):
+    namespace, rpc_addr = redirect_of(settings.namespace, settings.rpc_addr)
+    if namespace:
+        path = record_path(REDIRECT, settings.namespace, settings.rpc_addr)
         options = ["--namespace", namespace, "--rpc-addr", rpc_addr]
         raise BadConfiguration(
             f"started no agent in the namespace {settings.namespace} for Serf at {settings.rpc_addr}, "

@@ -2,16 +2,18 @@
 
 import os
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.agent.install import unit
 from polity_cli.agent.install.command import AgentCommand, Options
 from polity_cli.agent.install.crontab import CronEntry, Crontab, read_crontab
-from polity_cli.core.config.agent_records import rpc_port
+from polity_cli.agent.restart import redirect_of
+from polity_cli.core.config.agent_records import has_ledger, rpc_port
 from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.settings import load
-from polity_cli.errors import BadInput, Unfit
+from polity_cli.errors import BadConfiguration, BadInput, Unfit
 from polity_cli.serf.config import read_serf_config
 
 
@@ -58,11 +60,15 @@ def find_installation(request: AgentCommand) -> Installation:
     crontab = Crontab(text)
     everything = [*(entry.command for entry in crontab.entries), *unit.installed_commands()]
 
+    def namespace_of(command: AgentCommand) -> str:
+        is_requested = command.namespace == request.explicit("namespace")
+        return command.namespace if is_requested else meant_namespace(command)
+
     namespace = request.namespace
-    namespaces = sorted({command.namespace for command in everything})
+    namespaces = sorted(set(map(namespace_of, everything)))
     if namespaces and namespace not in namespaces and not request.explicit("namespace"):
         namespace = _only(namespaces, "--namespace")
-    commands = [command for command in everything if command.namespace == namespace]
+    commands = [command for command in everything if namespace_of(command) == namespace]
     addresses = {rpc_port(command.rpc_addr): command.rpc_addr for command in commands}
     if len(addresses) > 1:
         address = addresses.get(rpc_port(request.rpc_addr)) or _only(list(addresses.values()), "--rpc-addr")
@@ -70,6 +76,18 @@ def find_installation(request: AgentCommand) -> Installation:
     entries = [entry for entry in crontab.entries if entry.command in commands]
     others = [command for command in everything if command not in commands]
     return Installation(namespace, commands, entries, crontab, cron_error, others)
+
+
+def meant_namespace(command: AgentCommand) -> str:
+    """Return a command's namespace, or the shell's if `--detach` refuses the command for lacking that."""
+    namespace, _ = redirect_of(command.namespace, command.rpc_addr)
+    return namespace if namespace and not has_votes(command) else command.namespace
+
+
+def has_votes(command: AgentCommand) -> bool:
+    with suppress(BadConfiguration):
+        return has_ledger(command.settings().state_dir, command.namespace)
+    return False
 
 
 def other_setup(wanted: AgentCommand) -> str:

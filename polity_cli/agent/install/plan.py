@@ -2,7 +2,6 @@
 
 import os
 import pwd
-from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.agent.install.command import (
@@ -12,7 +11,7 @@ from polity_cli.agent.install.command import (
     command_of_process,
     polity_variables,
 )
-from polity_cli.agent.install.existing import Installation
+from polity_cli.agent.install.existing import Installation, has_votes, meant_namespace
 from polity_cli.agent.install.saved_settings import SettingsChange, lacking, plan_change, token_file_for
 from polity_cli.agent.restart import check_keeps_votes
 from polity_cli.core.config.agent_records import has_ledger, recorded_state_dir, rpc_port
@@ -69,12 +68,13 @@ def plan_installation(
     values = lacking(in_cron, settings, token_file)
     if settings.rpc_user and settings.rpc_user != in_cron.explicit("rpc_user"):
         values["rpc_user"] = settings.rpc_user
-    is_shells_namespace = "namespace" not in request.options and request.explicit("namespace")
-    if is_shells_namespace and settings.namespace != in_cron.namespace and not _has_votes(in_cron):
+    is_from_variable = "namespace" not in request.options and request.explicit("namespace")
+    is_shells_namespace = is_from_variable or meant_namespace(in_cron) == settings.namespace
+    if is_shells_namespace and settings.namespace != in_cron.namespace and not has_votes(in_cron):
         values["namespace"] = settings.namespace
     # The user's other agents read the same file, and can share only the settings of the same Serf agent.
     others = list(installed.others)
-    if in_cron.namespace != settings.namespace and _has_votes(in_cron):
+    if in_cron.namespace != settings.namespace and has_votes(in_cron):
         others.append(in_cron)  # such as the agent of the Debian package
     is_same_serf = all(rpc_port(other.rpc_addr) == rpc_port(settings.rpc_addr) for other in others)
     unsaved = {}
@@ -139,20 +139,22 @@ def _in_cron(installed: Installation) -> AgentCommand:
     return AgentCommand({}, polity_variables(installed.cron_variables))
 
 
-def _has_votes(command: AgentCommand) -> bool:
-    with suppress(BadConfiguration):
-        return has_ledger(command.settings().state_dir, command.namespace)
-    return False
-
-
 def _check_home(installed: Installation) -> None:
     """Raise BadConfiguration if cron or systemd would look for the settings in another home directory."""
+    here, in_crontab = expand_home("~"), installed.cron_variables.get("HOME")
     try:
-        home = installed.cron_variables.get("HOME") or pwd.getpwuid(os.geteuid()).pw_dir
+        home = in_crontab or pwd.getpwuid(os.geteuid()).pw_dir
     except KeyError:  # such a user has neither cron nor units
         return
-    if os.path.realpath(home) != os.path.realpath(expand_home("~")):
+    if os.path.realpath(home) == os.path.realpath(here):
+        return
+    if in_crontab and not installed.entries:  # an existing agent may have its votes in that directory
         raise BadConfiguration(
-            f"nothing was changed, because HOME is {expand_home('~')} here, but {home} for cron and systemd",
-            hint=f"repeat this command with HOME={shell_line([home])}",
+            f"nothing was changed, because your crontab sets HOME to {home}, but it is {here} here",
+            hint=f"run `crontab -e` to add the line HOME={here} at the end, and repeat this command. "
+            "Put your own entries for polity below that line",
         )
+    raise BadConfiguration(
+        f"nothing was changed, because HOME is {here} here, but {home} for cron and systemd",
+        hint=f"repeat this command with HOME={shell_line([home])}",
+    )

@@ -1,5 +1,7 @@
 """After an installation, the agent and the user's own cron entries have the settings of the shell."""
 
+from functools import partial
+
 import pytest
 
 from polity_cli.agent.install import existing
@@ -7,7 +9,7 @@ from polity_cli.agent.install.command import AgentCommand, arguments_of
 from polity_cli.agent.install.crontab import Crontab
 from polity_cli.agent.install.plan import plan_installation, wanted_command
 from polity_cli.agent.install.saved_settings import apply_change
-from polity_cli.agent.restart import record_state_dir
+from polity_cli.agent.restart import record_redirect, record_state_dir
 from polity_cli.core.config.settings import load
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration, BadInput
@@ -138,3 +140,43 @@ def test_a_variable_in_the_crontab_that_would_hide_the_setting_is_reported(node)
     node.crontab = "SERF_RPC_ADDR=127.0.0.1:1\n"
     with pytest.raises(BadConfiguration, match="crontab sets SERF_RPC_ADDR"):
         node.install(SERF)
+
+
+def test_a_home_in_the_crontab_is_reported_with_a_line_that_restores_it(node, home):
+    node.crontab = "HOME=/srv/app\n0 4 * * * backup\n"
+    with pytest.raises(BadConfiguration, match="crontab sets HOME") as refusal:
+        node.install()
+    assert f" HOME={home} " in refusal.value.hint
+    node.crontab += f"HOME={home}\n"
+    node.install()
+
+
+@pytest.fixture
+def redirected(node):
+    """A node whose hand-written entry starts no agent, because only the shell has the namespace."""
+    node.crontab = "* * * * * polity agent --vote --expect 5 --detach\n"
+    in_shell = partial(load, environ={"POLITY_NAMESPACE": "db"})
+    record_redirect(in_shell(), in_shell)
+    return node
+
+
+@pytest.mark.parametrize(
+    ("shell", "options"), [({}, {}), ({"POLITY_NAMESPACE": "db"}, {}), ({}, {"namespace": "db"})]
+)
+def test_an_entry_that_lacks_the_shells_namespace_is_adopted(redirected, shell, options):
+    assert redirected.install(shell, **options) == "--vote --expect 5 --namespace db"
+    assert len(Crontab(redirected.crontab).entries) == 2
+    assert load().namespace == "db"
+
+
+def test_such_an_entry_keeps_its_namespace_on_request(redirected):
+    assert redirected.install(namespace="polity") == "--vote --expect 5"
+    assert len(Crontab(redirected.crontab).entries) == 2
+
+
+def test_such_an_entry_is_left_alone_if_it_has_votes(redirected, home):
+    add_ledger(home / ".local/state/polity")
+    before = redirected.crontab
+    redirected.install(namespace="db")
+    assert redirected.crontab.startswith(before)
+    assert load().namespace == "polity"
