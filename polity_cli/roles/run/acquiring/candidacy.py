@@ -19,7 +19,7 @@ from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, seems_alive
+from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, gives_up_on, seems_alive
 from polity_cli.system.clock import Deadline
 
 
@@ -156,6 +156,8 @@ class Candidacy:
 
     def _evaluate_holder(self, session: Session, spec: RunSpec, held: Tenure) -> LeaseVerdict:
         """Determine whether the holder is alive. Query the voters only if that affects this job."""
+        if gives_up_on(session, spec, spec.role, held):
+            return LeaseVerdict.STAYS
         # A renewal shows only between two readings, so keep the same watch for the whole term.
         if spec.role not in self._watches or self._watches[spec.role].term != held.term:
             self._watches[spec.role] = HolderWatch(held.term, spec.bounds)
@@ -169,10 +171,15 @@ class Candidacy:
     def _is_worth_a_retry(self, session: Session, spec: RunSpec, held: Tenure) -> bool:
         """Return whether to keep checking a holder that may be dead.
 
+        A plain lock that does not wait believes Serf. The holder's next renewal would be better evidence, but
+        every refusal would then take seconds.
+
         A non-waiting Python block (`BlockSpec`) normally gives up, because a later block takes over once the
         lease expires. If the holder died before it recorded a lease, nothing expires, and only one
         `HolderWatch` that observes it for long enough can tell.
         """
+        if spec.takes_over_by_default and not spec.wait:
+            return not seems_alive(session, held.holder)
         if not spec.is_block or spec.wait or _may_leave_slot_free(spec, held):
             return True
         return not (seems_alive(session, held.holder) or self._watches[spec.role].has_seen_lease)
