@@ -20,7 +20,6 @@ from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import is_lock, lock_of
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import StillWorking
-from polity_cli.hints import Hint
 from polity_cli.monitoring.view.objections import Concern, Objection, objections
 from polity_cli.monitoring.view.policy import Operation, Ruling, ruling
 from polity_cli.monitoring.view.reader import read_view
@@ -33,17 +32,13 @@ from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nod
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
 from polity_cli.services.maintenance.holders import has_command, kind_of_holder
+from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
 from polity_cli.services.maintenance.refusals import enforce
 from polity_cli.services.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
 from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, LOCK_MAY_FINISH
 from polity_cli.system.clock import Deadline
-
-_MOVE_ELECTED_HINT = Hint(
-    "move each role to another node with `polity transfer`, or release them all with --force",
-    for_library="move each role to another node with `polity transfer`, or release them all with force=True",
-)
 
 
 class DrainRequest(NamedTuple):
@@ -219,16 +214,13 @@ class Evacuation:
         return Obstacle(text, wording.standby_hint if needs_standby else wording.wait_hint)
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | EvacuationEnd:
-        """Raise StillWorking for roles from `polity elect`, but only once the moved services are stable."""
+        """Raise StillWorking for elected roles and kept locks, but only once the moved services are stable."""
         if obstacle := self.services.poll_startups(session, is_last=True):
             return obstacle
         if self._has_service_failed():
             return EvacuationEnd.SERVICE_FAILED
-        raise StillWorking(
-            f"{self._node} is drained, but still holds elected roles, which do not move automatically: "
-            f"{', '.join(elected)}",
-            hint=_MOVE_ELECTED_HINT,
-        )
+        refuse_idle_roles(session, self._node, elected, f"{self._node} is drained, but still")
+        return Obstacle(f"{elected[0]} is moving off {self._node}")
 
     def _move(
         self, session: Session, role: str, kind: Kind | None, tenures: Mapping[str, Tenure]
@@ -296,7 +288,7 @@ class Evacuation:
 def elected_roles(
     session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None = None
 ) -> list[str]:
-    """Return the roles that a node holds from `polity elect`, rather than for a running process."""
+    """Return the roles that a node holds from `polity elect` or as kept locks, with no running process."""
     view = View(tenures)
     elected = []
     for role, tenure in roles_in(tenures).items():
@@ -314,12 +306,7 @@ def check_none_elected(
     session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
 ) -> None:
     """Raise StillWorking if a node that is not yet drained holds roles that a drain would not move."""
-    if elected := elected_roles(session, node, tenures, kept):
-        raise StillWorking(
-            f"{node} {NOT_DRAINED}: it holds elected roles, which do not move automatically: "
-            f"{', '.join(elected)}",
-            hint=_MOVE_ELECTED_HINT,
-        )
+    refuse_idle_roles(session, node, elected_roles(session, node, tenures, kept), f"{node} {NOT_DRAINED}: it")
 
 
 def _why_waiting(objection: Objection) -> str:

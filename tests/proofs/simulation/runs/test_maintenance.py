@@ -241,6 +241,21 @@ def test_a_pause_waits_for_the_command_of_a_kept_lock_but_not_for_its_release(ag
     assert first.began + 19.9 < first.ended < simulation.successes(Verb.PAUSE)[0].ended_s < first.ended + 6.0
 
 
+@pytest.mark.parametrize(("at_s", "state"), [(4.0, "is drained, but still"), (15.0, "is not drained: it")])
+def test_a_drain_calls_a_kept_lock_a_lock_and_warns_of_its_waiters(at_s: float, state: str) -> None:
+    error = simulate(script_of(lock("n0", 1.0, 8.0, keep=True), drain_of("n0", at_s))).operators[0].error
+    assert str(error) == f"n0 {state} holds locks whose commands are no longer running: lock"
+    assert "`polity who lock`" in error.hint
+    assert "--force releases these roles, which lets the waiting nodes continue" in error.hint
+
+
+@pytest.mark.parametrize("from_s", [0.0, 7.0], ids=["before-the-mark", "while-waiting"])
+def test_a_drain_does_not_refuse_a_lock_that_is_released_while_it_looks(from_s: float) -> None:
+    task = lock("n0", 1.0, 8.0, keep=True, releases_on_success=True)
+    drain = drain_of("n0", 4.0, limit_s=40.0, stalls=(Stall("leases", 8.0, from_s),))
+    assert simulate(script_of(task, drain)).operators[0].error is None
+
+
 @pytest.mark.parametrize("order", [drain_of("n0", 8.0), pause_of(SERVICE, 8.0)], ids=["drain", "pause"])
 def test_a_timeout_does_not_turn_a_recorded_service_into_a_lock(order) -> None:
     runs = service("n2", seconds=1.0, repeats=0), lock("n0", 4.0, inf, role=SERVICE), service("n1", 6.0)
