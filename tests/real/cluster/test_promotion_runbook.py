@@ -42,9 +42,13 @@ def test_the_runbook_fails_without_a_live_primary_and_never_takes_over(cluster, 
     wait_for(lambda: told(n2, "who", "primary")[1]["holder_status"] == "failed", WAIT_LIMIT_S, "n1 to fail")
     done = run(n2)
     assert (done.returncode, told(n3, "who", "primary")[1]["holder"]) == (3, "n1")
+    assert ("--take-over" in done.stderr, done.stderr.count("polity recall")) == (False, 1)
     assert run(n2, done.stderr.splitlines()[-1]).returncode == 0
     assert run(n2).stdout == "promoted in term 3\n"
 
     assert told(n3, "pause", "primary")[0] == 0
     done = run(n2)
     assert (done.returncode, "primary is paused" in done.stdout) == (4, True)
+
+    done = run(n1)
+    assert (done.returncode, "no Serf agent answers" in done.stderr) == (7, True)
