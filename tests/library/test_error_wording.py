@@ -37,6 +37,7 @@ ONLY_COMMANDS = {
     "core/config/notify.py": "the configuration file has commands",
     "core/config/settings.py:namespace_option": "part of an operator's command",
     "services/maintenance/pin_cases.py": "the library cannot pin",
+    "services/maintenance/idle_roles.py:_hint": "the holder of a kept lock is always a command",
     "monitoring/status/supervisor_problems.py:_down_under_pin": "the option of an operator's pin",
     "roles/run/releasing/abandoned_roles.py:_stop_survivors": "only a run on a terminal leaves survivors",
     "roles/run/releasing/survivors.py:kill_survivors": "only a run on a terminal leaves survivors",

@@ -214,7 +214,7 @@ class Evacuation:
         return Obstacle(text, wording.standby_hint if needs_standby else wording.wait_hint)
 
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle | EvacuationEnd:
-        """Raise StillWorking for elected roles and kept locks, but only once the moved services are stable."""
+        """Raise StillWorking for elected roles and kept locks, once the moved services are stable."""
         if obstacle := self.services.poll_startups(session, is_last=True):
             return obstacle
         if self._has_service_failed():
