@@ -105,6 +105,40 @@ def test_stopping_any_process_but_a_daemon_is_no_success(lock, tmp_path, script,
     assert of_environment(f"TEST_FOLDER={tmp_path}") == []
 
 
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can use su without a password")
+SU = "su nobody --shell /bin/bash --command"
+
+
+@needs_root
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"{SU} '(sleep 1; echo 1000) &' >lines",
+        f"{SU} 'seq 1000 > >(sleep 1; wc -l)' >lines 2>/dev/null",
+    ],
+)
+def test_a_lock_waits_for_the_processes_in_the_session_of_su(lock, tmp_path, script):
+    done = lock(script)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert (tmp_path / "lines").read_text() == "1000\n"
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("script", "options", "code"),
+    [
+        ("sleep 600 &", "--linger 0.2", 121),
+        ("sleep 600 &", "--linger 0.2 --slot-id 1", 121),
+        ("setsid sleep 600 &", "--linger 600", 0),
+        ('setsid sh -c "sleep 600 &" </dev/null &>/dev/null', "--linger 600", 0),
+    ],
+)
+def test_a_process_of_su_is_a_daemon_only_if_it_has_detached(lock, script, options, code):
+    done = lock(f"{SU} '{script}'", *options.split())
+    assert done.returncode == code, done
+    assert "which polity is stopping: " in done.stderr
+
+
 def test_a_job_waits_for_daemons_too(lock, tmp_path):
     assert lock("setsid sh -c 'sleep 1; touch sent' &", "--slot-id", "1").returncode == 0
     assert (tmp_path / "sent").exists()

@@ -6,11 +6,14 @@ future clients, so the command's result is complete without it.
 A process that reads its input from a daemon, and writes back to one, counts as part of that daemon. ssh
 starts its ProxyCommand or ProxyJump before the master detaches, so the proxy stays in the session for as
 long as the master runs.
+
+`su -c` and `runuser -c` run their shell in a new session, so its background processes are outside the
+command's session without being daemons. `_sessions_of_su` recognizes them.
 """
 
 import os
 import stat
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -30,7 +33,10 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
 
     One that has just exited is included, because it may have started another.
     """
-    in_session = [pid for pid in pids if processes.session_of(pid) in (*sessions, None)]
+    session_of = {pid: processes.session_of(pid) for pid in pids}
+    others = {pid: session for pid, session in session_of.items() if session and session not in sessions}
+    own_sessions = {*sessions, *_sessions_of_su(others), None}
+    in_session = [pid for pid in pids if session_of[pid] in own_sessions]
     daemons = set(pids).difference(in_session)
     if not (in_session and daemons):
         return in_session
@@ -38,6 +44,33 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     proxies = [pid for pid in in_session if _is_proxy(pid, ends_of_daemons)]
     helpers = {pid for proxy in proxies for pid in processes.family(proxy)}
     return [pid for pid in in_session if pid not in helpers]
+
+
+def _sessions_of_su(session_of: Mapping[int, int]) -> set[int]:
+    """Return the sessions in which another user's shell has exited, and left unfinished processes.
+
+    A daemon leads its session. One that forks twice does not, but it detaches its standard streams.
+    """
+    return {
+        session
+        for pid, session in session_of.items()
+        if session not in session_of and _is_of_another_user(pid) and _is_attached(pid)
+    }
+
+
+def _is_of_another_user(pid: int) -> bool:
+    with suppress(OSError):
+        return os.stat(f"/proc/{pid}").st_uid != os.geteuid()
+    return False
+
+
+def _is_attached(pid: int) -> bool:
+    """Return whether a process is part of a pipeline, or still has the command's stderr."""
+    if _pipe_end(pid, "0") or _pipe_end(pid, "1"):
+        return True
+    with suppress(OSError):
+        return os.readlink(f"/proc/{pid}/fd/2") == os.readlink("/proc/self/fd/2") != os.devnull
+    return False
 
 
 def _is_proxy(pid: int, ends_of_daemons: Collection[_PipeEnd]) -> bool:
