@@ -94,8 +94,9 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
 
     A holder keeps ROLE even if it dies. With --take-over, this node replaces a holder that Serf shows as
     failed or left, or no longer lists, if that lasts for 5 seconds and the holder's polity agent does not
-    answer, or reports that its Serf has been down for 45 seconds. This never replaces a lock, a job or a
-    service, and never overrides a pin, a pause or a drain.
+    answer, or reports that its Serf has been down for 45 seconds. It replaces a lock with --keep or
+    --keep-on-failure once its lease has expired, but no other lock, job or service. It never overrides a
+    pin, a pause or a drain.
 
     The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
     command must never overlap, use `polity run` instead, which stops the command before the role moves.

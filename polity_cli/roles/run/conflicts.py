@@ -5,9 +5,11 @@ from collections.abc import Mapping
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.seats import Seating, all_held
+from polity_cli.core.wire.report import Halt
 from polity_cli.errors import Busy, LostElection
 from polity_cli.hints import ANOTHER_RUN, Hint
 from polity_cli.roles.run.halts import ask_for_halts, describe_halt, halt_hint
@@ -57,6 +59,17 @@ def _halted_error(session: Session, tenures: Mapping[str, Tenure], prefix: str =
     text = prefix + "; ".join(describe_halt(halt, tenure) for halt, tenure in halts)
     first, tenure = halts[0]
     return Halted(text, holder=str(tenure.holder), term=tenure.term, hint=halt_hint(first, tenure))
+
+
+def halted_here_error(node: str, halt: Halt) -> Halted:
+    """Return the error for a run without --keep-on-failure on the node where the role has halted."""
+    return Halted(
+        f"{halt.seat} has halted on {node} (term {halt.term}): {halt.why}",
+        holder=node,
+        term=halt.term,
+        hint="fix the cause and repeat the failed command with --keep-on-failure, or release the role with "
+        f"`polity resign {shell_word(halt.seat)}`",
+    )
 
 
 def already_running_error(session: Session, role: str) -> Busy:

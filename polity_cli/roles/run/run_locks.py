@@ -121,7 +121,7 @@ class RunLock:
         self.invocation: RunInvocation | None = None
         self.must_finish = False
         self.earlier_halt: Halt | None = None
-        """The halt whose command this run repeats. It stays in force unless the command succeeds."""
+        """The halt that this run has found. It stays in force unless a repetition succeeds."""
         self._is_closed = False
 
     @property

@@ -130,6 +130,36 @@ def test_a_repetition_that_cannot_start_keeps_the_halt(nodes, role, tmp_path):
     assert ask(other, "who", role).data["halt"] == "the command ended with 1"
 
 
+@pytest.mark.parametrize("options", [(), ("--keep",), ("--wait-for", "2"), ("--slot-id", "1")], ids=str)
+def test_another_command_on_the_halted_node_does_not_end_the_halt(nodes, role, tmp_path, options):
+    failed, other, _ = nodes
+    run(failed, "run", role, *HALTING, "false", code=1)
+    error = run(failed, "run", role, *options, "touch", str(tmp_path / "ran"), code=3)[1]
+    assert f"has halted on {failed.name}" in error
+    assert "--keep-on-failure" in error
+    assert not (tmp_path / "ran").exists()
+    assert ask(other, "who", role).data["halt"] == "the command ended with 1"
+
+
+@pytest.mark.parametrize("ending", ["repetition", "resignation"])
+def test_another_command_on_the_halted_node_waits_for_the_end_of_the_halt(nodes, role, ending):
+    failed = nodes[0]
+    run(failed, "run", role, *HALTING, "false", code=1)
+    with failed.popen("run", role, "--wait", "true") as waiter:
+        wait_until_printed(waiter, f"{role} has halted on {failed.name}")
+        words = ("run", role, *HALTING, "true") if ending == "repetition" else ("resign", role)
+        run(failed, *words, code=0)
+        assert waiter.wait(TIMEOUT_S) == 0
+
+
+@pytest.mark.parametrize("options", [(), ("--wait",)], ids=str)
+def test_another_command_on_the_halted_node_takes_a_free_seat(nodes, role, options):
+    failed, other, _ = nodes
+    run(failed, "run", role, "--max", "2", *HALTING, "false", code=1)
+    assert run(failed, "run", role, "--max", "2", *options, "printenv", "POLITY_SEAT", code=0)[0] == "2\n"
+    assert ask(other, "who", role).data["halt"] == "the command ended with 1"
+
+
 def test_a_halt_gives_a_hook_nothing_to_release(nodes, role):
     failed = nodes[0]
     run(failed, "run", role, *HALTING, "false", code=1)

@@ -8,10 +8,13 @@ from polity_cli.core.operations.own_voter import note_on_case
 from polity_cli.core.wire.report import Halt, Phase
 from polity_cli.errors import LostElection, NotFounded
 from polity_cli.roles.run.acquiring.attempt import Attempt, RunParts
+from polity_cli.roles.run.conflicts import halted_here_error
 from polity_cli.roles.run.frontend import not_started
 from polity_cli.roles.run.halts import is_in_force
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.releasing import abandoned_roles
+from polity_cli.roles.run.run_locks import RunLock
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import Locked, Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s
 from polity_cli.roles.run.use import record_use, record_use_if_held_permanently
@@ -30,8 +33,7 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
     spec = locked.spec._replace(timeout_s=run.waiter.limit.limited(locked.spec.timeout_s))
     ended_up_to = abandoned_roles.clear(session, locked.lock, Deadline(spec.timeout_s))
     run.progress.ended_up_to[spec.role] = max(run.progress.ended_up_to[spec.role], ended_up_to)
-    if spec.releases_on_success:
-        locked.lock.earlier_halt = _halt_in_force(session, locked.lock.halt(), Deadline(spec.timeout_s))
+    _check_halt(session, spec, locked.lock)
     try:
         with session.ignoring_leave():
             tenure = run.candidacy.win(session, spec, locked.lock)
@@ -43,6 +45,16 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
         return None
     logger.debug("%s: won term %d, because a quorum accepted the request", spec.role, tenure.term)
     return _begin_tenure(run, session, locked, tenure)
+
+
+def _check_halt(session: Session, spec: RunSpec, lock: RunLock) -> None:
+    """Note this node's halt in `lock`, and raise Halted unless the run may be its repetition.
+
+    Any other run would release the role when it ends, and so let the waiting nodes continue.
+    """
+    lock.earlier_halt = _halt_in_force(session, lock.halt(), Deadline(spec.timeout_s))
+    if lock.earlier_halt is not None and not spec.releases_on_success:
+        raise halted_here_error(session.node, lock.earlier_halt)
 
 
 def _halt_in_force(session: Session, halt: Halt | None, deadline: Deadline) -> Halt | None:

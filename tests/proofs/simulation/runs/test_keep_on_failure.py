@@ -54,6 +54,13 @@ def test_a_repetition_reports_no_other_run_except_with_an_injected_bug(monkeypat
     assert reports_another_run()
 
 
+def test_a_plain_lock_on_the_halted_node_is_refused_except_with_an_injected_bug(monkeypatch):
+    steps = [*halted()[:2], RunPlan(10, "n0", 1), restart(30, 0)]
+    assert order_of(steps) == ["n0", "n0", "n1"]
+    monkeypatch.setattr(winning, "_check_halt", lambda *_: None)
+    assert order_of(steps) == ["n0", "n0", "n1", "n0"]
+
+
 def at(at_s, kind, *to):
     return Incident(at_s, "n0", kind, to)
 
