@@ -26,6 +26,7 @@ from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.environment import variable
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import environment_warnings
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.roles.run.spec import RunSpec
@@ -46,6 +47,7 @@ from polity_cli.services.units.setup import (
     install,
     mirrors,
     new_dangers,
+    removed_standby,
     renaming,
     role_conflicts,
     rollback,
@@ -85,8 +87,8 @@ _PATH_OPTIONS = ("rpc_auth_file", "state_dir", "config")
     "--drop",
     metavar="UNIT",
     multiple=True,
-    help="Confirm that UNIT is no longer part of the service. polity stops it and no longer manages it. May "
-    "be repeated.",
+    help="Confirm that UNIT is no longer part of the service. polity stops it and no longer manages it. "
+    "While another node lists it, it cannot start on this one. May be repeated.",
 )
 @click.option(
     "--timeout",
@@ -195,8 +197,9 @@ def _add_service(
             agent_holder.wait_for_release(session, spec, invocation.options.timeout, terminal.say)
         if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
-        invocation.close()
         changes = layout.plan(service, layout.wanted_files(service, command.command))
+        changes, why_guarded = removed_standby.plan_drop(session, service, command, dropped, changes)
+        invocation.close()
         data = {
             **facts_of(definition),
             "role": spec.role,
@@ -236,6 +239,12 @@ def _add_service(
         terminal.say(
             f"warning: {stopped} was stopped after all, because this node did not acquire the role "
             f"{spec.role}"
+        )
+    if why_guarded:
+        terminal.say(
+            f"{', '.join(dropped)} cannot start on this node, because it could still run on another: "
+            f"{why_guarded}. Once you have dropped it on all nodes, repeat this command here to allow that. "
+            f"To allow it now, run `polity service remove {shell_word(dropped[-1])} --force`"
         )
     if verbose:
         written = [f"wrote {path}" for path in changes.written]

@@ -104,6 +104,26 @@ def test_a_renamed_or_silent_service_keeps_the_guards_and_an_emergency_frees_the
     wait_for(lambda: not db2.run("polity roles").returncode, 60, "db2 to return")
 
 
+def test_a_dropped_unit_cannot_start_until_no_node_lists_it(site):
+    db1, db2, db3 = site.hosts
+    for name in ("front", "back"):
+        install(site, f"{name}.service", SLEEPS)
+    for host in site.hosts:
+        host.do("polity service add front back")
+    drop = "polity service add front --role back --drop back 2>&1"
+    for host in (db2, db3, db2):
+        said = host.do(f"{drop}; systemctl start back")
+        assert active(site, "back") == [db1]
+        assert "back.service cannot start on this node" in said
+    assert "cannot start" not in db1.do(drop)
+    wait_for(lambda: "cannot start" not in db2.do(drop), 30, "the report of db1")
+    assert "can start again" in db3.do("polity service remove back.service")  # the hint of `doctor`
+    for host in site.hosts:
+        host.do("systemctl start back; systemctl is-active back; systemctl stop back")
+    assert answer(db3, "service add front --role back")["has_changes"] is False
+    remove_everywhere(site, "front")
+
+
 def test_an_unlisted_disk_is_refused_unless_it_is_local(site):
     db1 = site["db1"]
     install(site, "books.service", NEEDS_DISK)
@@ -119,6 +139,10 @@ def test_the_same_units_get_a_second_role_only_by_name(site):
         install(site, f"{name}.service", SLEEPS)
     db1.do("polity service add app worker")
     assert "--role app" in refusal(db2, "worker app")
+    db1.do("systemctl stop polity")
+    wait_for(lambda: "db1 did not answer" in refusal(db2, "worker app"), 60, "the report of db1 to expire")
+    assert answer(db2, "service add app worker --dry-run")["outcome"] == "dry_run"
+    db1.do("systemctl start polity")
     assert active(site, "worker") == [db1]
     assert answer(db2, "service add worker app --role app")["outcome"] == "running"
     assert answer(db3, "service add worker app")["outcome"] == "standing_by"

@@ -4,10 +4,14 @@ Disabling them would not be enough, because other units can pull them in. Instea
 drop-ins is replaced by a *guard*: a drop-in with the same path, whose start condition is never true. A later
 `polity service add` overwrites the guards of the units that it lists, and leaves the others in place. Each
 guard records the removed definition, so that no other file is needed to free it.
+
+The units that `polity service add --drop` takes out of a service are guarded too. They are recorded as a
+removed service with the name of a unit, so that freeing them does not involve the role that remains.
 """
 
 import os
 from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from glob import glob
 from typing import NamedTuple
 
@@ -63,14 +67,52 @@ def paths_of(role: str) -> list[str]:
 
 def plan(service: ManagedService, command: SupervisorCommand) -> FileChanges:
     """Return the changes that remove a service's files, but replace its drop-ins with guards."""
+    guards = _guards(service, command, layout.drop_ins_of(service))
+    return FileChanges(guards, [path for path in layout.plan(service, {}).deleted if path not in guards])
+
+
+def plan_drop(
+    session: Session | None,
+    service: ManagedService,
+    command: SupervisorCommand,
+    dropped: Sequence[str],
+    changes: FileChanges,
+) -> tuple[FileChanges, str]:
+    """Add to the `changes` of a new definition what guards or frees the `dropped` units.
+
+    Returns the changes, and why the units stay guarded, or "". Raises PolityError.
+    """
+    if not dropped:
+        return changes, ""
+    record = _as_own_service(command, dropped[-1], dropped)
+    drop_ins = [path for path in layout.drop_ins_of(service) if path in changes.deleted]
+    earlier_guards = [path for path in paths_of(dropped[-1]) if path not in changes.written]
+    if not drop_ins and not earlier_guards:
+        return changes, ""
+    why_guarded = "polity cannot ask the other nodes"
+    if session is not None:
+        why_guarded = _why_guarded(session, record.definition(default_role=""), is_repeated=True)
+    if not why_guarded:
+        return changes._replace(deleted=[*changes.deleted, *earlier_guards]), ""
+    written = {**changes.written, **_guards(service, record, drop_ins)}
+    return FileChanges(written, [path for path in changes.deleted if path not in written]), why_guarded
+
+
+def _as_own_service(command: SupervisorCommand, role: str, units: Sequence[str]) -> SupervisorCommand:
+    options = [option for option in command.options if not option.startswith(("--role=", "--ip="))]
+    return SupervisorCommand(["polity"], [f"--role={role}", *options], list(units))
+
+
+def _guards(service: ManagedService, command: SupervisorCommand, drop_ins: Iterable[str]) -> dict[str, str]:
+    """Return the text of the guard that replaces each of these drop-ins, by its path."""
     head = f"{_HEAD}{command_line(command.command)}\n"
     guards = {}
-    for path in layout.drop_ins_of(service):
+    for path in drop_ins:
         if os.path.basename(path) == DROP_IN:
             guards[path] = f"{head}[Unit]\nConditionPathExists={_NEVER}\n"
         else:  # this one skips the file system check of a mount
             guards[path] = head + read(path).removeprefix(unit_texts.HEAD).replace(service.permit, _NEVER)
-    return FileChanges(guards, [path for path in layout.plan(service, {}).deleted if path not in guards])
+    return guards
 
 
 def free(role: str) -> None:

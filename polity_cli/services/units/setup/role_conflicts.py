@@ -1,7 +1,7 @@
 """Checks that no job uses the role of a new service, and that no other role has its resources."""
 
 import os
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.shell import shell_option, shell_word
@@ -9,6 +9,7 @@ from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import uses
 from polity_cli.core.operations.reports import read_reports, remaining_resources
+from polity_cli.core.operations.retirement import silent_nodes
 from polity_cli.core.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.core.wire.fence import Fence
 from polity_cli.core.wire.managed_services import (
@@ -75,9 +76,42 @@ def check_default_role(session: Session, definition: Definition, deadline: Deadl
     can run the same units as separate services.
     """
     role = session.name_of(definition.role, deadline=deadline)
-    services = managed_services_by_role(read_reports(session))
-    if role not in services:
-        check_units(definition, services)
+    reports = read_reports(session)
+    services = managed_services_by_role(reports)
+    if role in services:
+        return
+    check_units(definition, services)
+    if len(definition.services) > 1 and (silent := silent_nodes(session, reports, deadline)):
+        if not _is_recorded_as_service(session, role, deadline):
+            _check_other_default_roles(session, definition, services, silent, deadline)
+
+
+def _check_other_default_roles(
+    session: Session,
+    definition: Definition,
+    reported: Collection[str],
+    silent: Iterable[str],
+    deadline: Deadline,
+) -> None:
+    """Raise BadInput if a `silent` node may have these units in another order.
+
+    The voters know only the names of its roles, and another order would have given the name of another unit.
+    """
+    for unit in definition.services[:-1]:
+        role = session.name_of(ManagedService.of(unit).stem, deadline=deadline)
+        if role not in reported and _is_recorded_as_service(session, role, deadline):
+            raise BadInput(
+                f"{', '.join(sorted(silent))} did not answer, and may have {unit} in the role {role}. Under "
+                f"the second role {definition.role}, it would run on two nodes",
+                hint=f"if this is the same service, list its units as you did there, and add "
+                f"{shell_option('--role', role)}. If it is a separate one, add "
+                f"{shell_option('--role', definition.role)}",
+            )
+
+
+def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> bool:
+    use = uses.read(session, role, deadline)
+    return use is not None and use.kind is Kind.SERVICE
 
 
 def check_units(definition: Definition, services: Mapping[str, Mapping[str, WorkReport]]) -> None:
