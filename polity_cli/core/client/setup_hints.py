@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 
+from polity_cli.core.config.settings import FEWEST_VOTERS
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.transport.port import Node
 from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
@@ -10,6 +11,10 @@ from polity_cli.system.programs import which
 JOIN_HINT = (
     "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "
     "`polity found --expect 1`"
+)
+_ALONE_HINT = (
+    "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
+    "polity on this machine alone, run `polity found --expect 1`"
 )
 
 
@@ -37,15 +42,15 @@ def missing_voters_hint(members: Collection[Node]) -> str:
                 "run `polity found --expect 3` once three agents are up, and only then start the others"
             )
         if voters >= expected:
-            return "the agents are bootstrapping it. If that takes long, `polity found` shows the cause"
-        start = f"polity agent --vote --detach --expect {shell_word(str(expected))}"
-        return f"start `{start}` on more nodes. {demo_hint()}"
+            first = min(node.name for node in members if node.is_live_voter)
+            return f"the agents are bootstrapping it. If that lasts, see the log of `polity agent` on {first}"
+        if len(members) == 1:
+            return _ALONE_HINT
+        option = "" if expected == FEWEST_VOTERS else f" --expect {shell_word(str(expected))}"
+        return f"run `polity agent --install{option}` on more nodes. {demo_hint()}"
     if len(members) > 1:
         where = "on each node that should vote"
-        return f"start `polity agent --vote --detach` {where}, and try again. {demo_hint()}"
+        return f"run `polity agent --install` {where}, and try again. {demo_hint()}"
     if not any(node.votes for node in members):
-        return f"start `polity agent --vote --detach` next to the Serf agent, and try again. {demo_hint()}"
-    return (
-        "Serf knows no other node. If this node belongs to a cluster, wait until it has rejoined. To use "
-        "polity on this machine alone, run `polity found --expect 1`"
-    )
+        return f"run `polity agent --install` next to the Serf agent, and try again. {demo_hint()}"
+    return _ALONE_HINT
