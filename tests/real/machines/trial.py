@@ -51,7 +51,7 @@ class MachineScenario:
         for line in lines:
             line = self.adapted(line)
             is_add = line.startswith("polity service add")
-            machine.do(f"{line} --lease {self.lease_s} --timeout 30" if is_add else line)
+            machine.do(f"{line} --lease {self.lease_s} --timeout 30 --never-paused" if is_add else line)
         machine.do("sync")
 
     def adapted(self, line: str) -> str:
@@ -177,6 +177,7 @@ class MachineScenario:
         for machine in self.site.machines:
             assert not until(machine.look, machine.name)["work"], f"{machine.name} works during a pause"
         self.site.on_both(self.remove)
+        self.site.on_both(self.remove)  # frees the units of the machine that was first
         self.site.polity(f"resume {self.role}")
         self.check()
         return "never on both machines"
