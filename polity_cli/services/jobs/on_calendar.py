@@ -51,8 +51,12 @@ def on_calendar(schedule: Schedule, now: datetime) -> list[str]:
             hint="specify the days as numbers: for example, '0 3 1-7 * */7' is the first Sunday of each "
             "month",
         )
-    zone = _UNAMBIGUOUS_ZONES.get(schedule.zone, schedule.zone)
-    return [*_usual_lines(cron, zone), *_lines_for_clock_changes(schedule, now.year)]
+    return [*_usual_lines(cron, timer_zone(schedule.zone)), *_lines_for_clock_changes(schedule, now.year)]
+
+
+def timer_zone(zone: str) -> str:
+    """Return the name under which systemd reads a zone as that zone, whatever the machine's own is."""
+    return _UNAMBIGUOUS_ZONES.get(zone, zone)
 
 
 def _usual_lines(cron: CronSim, zone: str) -> list[str]:

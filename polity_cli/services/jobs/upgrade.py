@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator
 from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.services.jobs import install
 from polity_cli.services.jobs.definition import JobDefinition, with_env_file
+from polity_cli.services.jobs.on_calendar import timer_zone
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
 from polity_cli.system.programs import own_program
@@ -55,6 +56,9 @@ def _apply(repair: Repair, units: JobUnits) -> None:
     if job is None:  # `polity doctor` reports this
         return
     changes = repair(units, job)
+    if path_of(units.timer) in changes.paths:
+        # Otherwise the reload would apply the new times since the timer last fired, and start the job now.
+        systemd.systemctl("try-restart", "--", units.timer)
     if changes.paths:
         apply(changes)
         install.give_hashes_to_agent(units)
@@ -78,6 +82,14 @@ def _move_env_values(units: JobUnits, job: JobDefinition) -> FileChanges:
     return FileChanges(written, [], private)
 
 
+def _rename_timer_zone(units: JobUnits, job: JobDefinition) -> FileChanges:
+    """Replace a zone such as CET in the timer, which systemd may read as "only in winter time"."""
+    path, zone = path_of(units.timer), job.schedule.zone
+    text = read(path)
+    repaired = re.sub(rf"(?m)^(OnCalendar=.* ){re.escape(zone)}$", rf"\g<1>{timer_zone(zone)}", text)
+    return FileChanges({} if repaired == text else {path: repaired}, [])
+
+
 def _check_same_version(program: list[str]) -> None:
     """Raise Unfit if a unit starts another installation of polity, which might not understand the result."""
     own = own_program()
@@ -93,4 +105,4 @@ def _removal_note_without_values(units: JobUnits) -> FileChanges:
     return FileChanges({units.removal_note: install.removal_note_of(job)}, [])
 
 
-_REPAIRS: tuple[Repair, ...] = (_move_env_values,)
+_REPAIRS: tuple[Repair, ...] = (_rename_timer_zone, _move_env_values)

@@ -155,6 +155,27 @@ def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
         assert "env" not in host.do(f"polity job remove note >&2; ls {UNITS} | grep note || true")
 
 
+def test_an_upgrade_repairs_a_timer_that_the_latest_release_stopped_for_half_of_the_year(site: Site) -> None:
+    db1 = site["db1"]
+    add = "polity job add seasonal --at '0 3 * * *' --time-zone CET -- touch /run/seasonal"
+    db1.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+
+    def next_in_july() -> str:
+        lines = f"sed -n 's/^OnCalendar=//p' {UNITS}/polity-job@seasonal.timer"
+        calendar = "TZ=Europe/Berlin xargs -d '\\n' systemd-analyze calendar --base-time=2030-07-01"
+        return db1.do(f"{lines} | {calendar}")
+
+    assert "2030-07-01 01:00:00 UTC" not in next_in_july()
+    activated = db1.property("polity-job@seasonal.timer", "InactiveExitTimestampMonotonic")
+    db1.do("polity job upgrade")
+    assert "2030-07-01 01:00:00 UTC" in next_in_july()
+    assert "Europe/Brussels" in db1.property("polity-job@seasonal.timer", "TimersCalendar")
+    # systemd counts from the activation, so it does not take the times since then for missed ones.
+    assert db1.property("polity-job@seasonal.timer", "InactiveExitTimestampMonotonic") != activated
+    assert json.loads(db1.do(add.replace(" -- ", " --json -- ")))["has_changes"] is False
+    db1.do("test ! -e /run/seasonal; polity job remove seasonal")
+
+
 def add_service(hosts: list[Host]) -> None:
     for host in hosts:
         host.install(f"{UNITS}/db.service", "[Service]\nExecStart=sleep 600\n")
