@@ -14,6 +14,7 @@ import hmac
 import json
 from urllib.parse import quote, urlsplit
 
+from polity_cli.core.config.file import MAX_BYTES
 from polity_cli.errors import BadInput
 from polity_cli.roles.watch.http_client import BoundedRequests, HttpAnswer, post
 from polity_cli.roles.watch.outbox import RoleChange
@@ -32,13 +33,19 @@ def read_secret(path: str) -> bytes:
     """
     try:
         with open(path, "rb") as file:
-            secret = file.read().removeprefix(codecs.BOM_UTF8).strip()
+            data = file.read(MAX_BYTES + 1)
     except OSError as error:
         raise BadInput(
             f"cannot read the webhook's secret from {path}: {error.strerror}",
             hint="the file must contain only the secret and be readable by this user; generate a secret "
             "with `openssl rand -hex 32`",
         ) from error
+    if len(data) > MAX_BYTES:
+        raise BadInput(
+            f"the webhook's secret in {path} is larger than 1 MiB",
+            hint="generate one with `openssl rand -hex 32`",
+        )
+    secret = data.removeprefix(codecs.BOM_UTF8).strip()
     if len(secret) < MIN_SECRET_BYTES:
         raise BadInput(
             f"the webhook's secret in {path} has {len(secret)} bytes; at least {MIN_SECRET_BYTES} are needed",

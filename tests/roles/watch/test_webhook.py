@@ -341,6 +341,11 @@ def test_the_secret_is_the_files_content(tmp_path: Path, secret: bytes, before: 
     assert read_secret(str(tmp_path / "secret")) == secret
 
 
+def test_an_endless_secret_is_refused() -> None:
+    with pytest.raises(BadInput, match="larger than 1 MiB"):
+        read_secret("/dev/zero")
+
+
 def test_a_rejected_change_is_posted_once(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text('"0123456789abcdef"')
     with receiver(lambda request: 401) as server, pytest.raises(DeliveryFailed, match="401"):
