@@ -176,6 +176,25 @@ def test_an_upgrade_repairs_a_timer_that_the_latest_release_stopped_for_half_of_
     db1.do("test ! -e /run/seasonal; polity job remove seasonal")
 
 
+@pytest.mark.parametrize("command", ["upgrade", "add"])
+def test_a_repair_revives_an_elapsed_timer_without_catching_up(site: Site, command: str) -> None:
+    db1 = site["db1"]
+    add = "polity job add dormant --at '0 3 * * *' --time-zone CET --catch-up -- true"
+    timer = "polity-job@dormant.timer"
+    db1.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+    # This is the state in summer: systemd has found no next time, and the timer last fired months ago.
+    db1.install(f"{UNITS}/{timer}.d/never.conf", "[Timer]\nOnCalendar=\nOnCalendar=2020-01-01\n")
+    db1.do(f"touch -d '100 days ago' /var/lib/systemd/timers/stamp-{timer}")
+    db1.do(f"systemctl daemon-reload && systemctl restart {timer} && rm -r {UNITS}/{timer}.d")
+    assert db1.property(timer, "SubState") == "elapsed"
+
+    db1.do("polity job upgrade" if command == "upgrade" else add)
+
+    assert db1.property(timer, "SubState") == "waiting"
+    assert db1.property("polity-job@dormant.service", "InactiveExitTimestampMonotonic") == "0"
+    db1.do("polity job remove dormant")
+
+
 def add_service(hosts: list[Host]) -> None:
     for host in hosts:
         host.install(f"{UNITS}/db.service", "[Service]\nExecStart=sleep 600\n")
