@@ -134,7 +134,20 @@ def test_schedule_and_option_differences_are_reported_as_one_problem(reported):
     assert "different schedules for backup" in text
 
 
+def test_zones_differ_only_if_their_times_do(reported):
+    berlin, paris, london = (
+        reported(f"{BACKUP} true")._replace(zone=f"Europe/{city}") for city in ("Berlin", "Paris", "London")
+    )
+    assert warnings(berlin, paris) == []
+    assert "in Europe/London" in warnings(berlin, london)[0]
+
+
 def test_the_hash_of_an_option_never_changes():
     """Nodes of different versions compare it."""
     entries = described({"--retries": ["2"], "command": ["a", "\udcff"]})
     assert entries == ("--retries=363cbc74 2", "command=87260bbf ")
+
+
+@pytest.mark.parametrize(("option", "seconds"), [("", 0), ("--start-within 2h", 7200)])
+def test_an_added_job_reports_how_late_it_may_start(reported, option, seconds):
+    assert reported(f"{BACKUP} {option} -- true").start_within_s == seconds
