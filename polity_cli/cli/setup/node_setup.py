@@ -1,5 +1,6 @@
 """Provides the options, final steps and output that `polity init` and `polity join` share."""
 
+import json
 import os
 from collections.abc import Callable, Iterator
 from functools import wraps
@@ -19,10 +20,10 @@ from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.doctor import stop_order
 from polity_cli.errors import Unfit
-from polity_cli.setup import clone, first_run, services
+from polity_cli.setup import clone, first_run, protection, services
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.existing_serf import SerfAccess, check_no_other_serf
-from polity_cli.setup.files import SetupChanges
+from polity_cli.setup.files import SECRET_SETTINGS, SetupChanges
 from polity_cli.setup.machine import LocalMachine, Paths, inspect_machine
 from polity_cli.setup.node import NodeSetup, SetupRequest
 from polity_cli.setup.readiness import BootstrapProgress, NodeReadiness
@@ -31,6 +32,7 @@ from polity_cli.setup.start import start_node
 from polity_cli.system import precedence_units
 from polity_cli.system.clock import Deadline
 from polity_cli.system.systemd import systemctl
+from polity_cli.system.unit_files import read
 
 _USUAL_VOTERS = 9
 _OPTIONS = (
@@ -124,8 +126,9 @@ def set_up(
     """Write the files, start the services, and wait until the node works. Raises PolityError."""
     steps = services.plan_steps(machine, node, changes)
     commands = [" ".join(("systemctl", *args)) for args in (*steps.before, *steps.serf, *steps.agent)]
-    ordering = stop_order.missing_drop_ins(machine.settings.rpc_addr)
-    unit_paths = [*precedence_units.missing(), *ordering]
+    drop_ins = stop_order.missing_drop_ins(machine.settings.rpc_addr)
+    drop_ins |= protection.missing_drop_in(machine, changes)
+    unit_paths = [*precedence_units.missing(), *drop_ins]
     note = ". ".join(node.notes)
     data = {
         "node": node.name,
@@ -137,13 +140,15 @@ def set_up(
     }
     if options.dry_run:
         lines = [f"would move {path} away" for path in clone.inherited_files(machine)]
+        lines += [f"would let the group {changes.group} control the cluster"] if changes.group else []
         lines += [f"would write {path}" for path in unit_paths]
-        lines += [*_preview(changes), *(f"would run {command}" for command in commands)]
+        lines += [*_preview(machine, changes), *(f"would run {command}" for command in commands)]
         lines += [f"you would need to run: {command}" for command in steps.by_hand]
         text = "\n".join([*(lines or ["nothing to change"]), _describe_ports(node, changes)])
         return Answer({"outcome": "dry_run", **data}, text, note=note)
+    protection.create_group(machine, changes)
     precedence_units.install()
-    services.write_drop_ins(ordering)
+    services.write_drop_ins(drop_ins)
     for args in steps.before:
         systemctl(*args)
     if original := machine.original:
@@ -152,8 +157,10 @@ def set_up(
     if not node.has_agent:
         services.chown_state_to_serf(machine)
     services.claim_machine(machine, node)
-    for path in [*ordering, *(file.path for file in changes.files)]:
+    for path in [*drop_ins, *(file.path for file in changes.files)]:
         terminal.say(f"wrote {path}")
+    if changes.group:
+        terminal.say(f"only root and the group {changes.group} can use polity and Serf on this node")
     if steps.by_hand:
         lines = [
             (
@@ -180,11 +187,22 @@ def set_up(
     return Answer({"outcome": outcome, **data, "hint": note}, text, note=note)
 
 
-def _preview(changes: SetupChanges) -> Iterator[str]:
+def _preview(machine: LocalMachine, changes: SetupChanges) -> Iterator[str]:
+    """Describe the files without their secrets, because the output may go into a log."""
     for file in changes.files:
-        yield f"would write {file.path}{', which is secret' if file.is_secret else ':'}"
-        if not file.is_secret:
-            yield from (f"  {line}" for line in file.text.splitlines() if line and not line.startswith("#"))
+        if file.path == machine.node_file:
+            shown = {
+                key: "..." if key in SECRET_SETTINGS else value
+                for key, value in json.loads(file.text).items()
+            }
+            lines = json.dumps(shown, indent=2).splitlines()
+        elif file.path == machine.paths.config:  # the operator's lines may have a secret URL
+            own_lines = read(file.path).splitlines()
+            lines = [line for line in file.text.splitlines() if line and line not in own_lines]
+        else:
+            lines = [] if file.is_secret else file.text.splitlines()
+        yield f"would write {file.path}{':' if lines else ', which is secret'}"
+        yield from (f"  {line}" for line in lines)
 
 
 def _describe_node(node: NodeSetup) -> str:

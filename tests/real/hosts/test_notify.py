@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.real.hosts.hosts import wait_for
+from tests.real.hosts.hosts import SERF, wait_for
 from tests.real.hosts.services import ONESHOT, install
 from tests.real.samples import reboots
 from tests.real.samples.reboot_work import ALL, install_work
@@ -23,12 +23,12 @@ def test_a_rolling_reboot_sends_nothing_and_a_blocked_role_is_notified_once(new_
         host.do("systemctl reload polity")
     wait_for(lambda: "one of: db1, db2, db3" in db1.run("polity doctor").stdout, 60, "all agents to notify")
     with reboots.powered(site) as power:
-        db1.do("serf query reboot")
+        db1.do(f"{SERF} query reboot")
         reboots.wait_until_done(site, power, ALL)
 
     install(site, "busy.service", f"{ONESHOT}ExecStart=true\nExecStop=test %H = db2\n")
     for host in (db1, db2):
-        host.do("polity service add busy")
+        host.do("polity service add busy --fence none")
     db1.do("systemctl stop busy")
     stopped_s = time.monotonic()
     wait_for(lambda: "FAIL busy is blocked" in inbox.read_text(), 90, "the message", seen=inbox.read_text)
