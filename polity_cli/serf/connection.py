@@ -53,6 +53,7 @@ from polity_cli.serf.codec import Decoder, check_text, encode, parse_header
 from polity_cli.serf.listener import check_listener
 from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import refuse_eventlet
+from polity_cli.system.host_port import split_port
 from polity_cli.system.waits import waiting_for
 
 R = TypeVar("R")
@@ -78,15 +79,14 @@ _NOT_SERF_HINT = (
 def parse_address(text: str, default_port: int = 7373) -> tuple[str, int]:
     """Split an address into host and port, and strip the brackets from an IPv6 address. Raises BadInput."""
     text = check_text("an RPC address", text)
-    if _is_ipv6(text):
-        return text, default_port
-    if text.startswith("["):
-        host, _, port = (f"{text}:{default_port}" if text.endswith("]") else text)[1:].partition("]:")
+    host, port = split_port(text)
+    if text in (host, f"[{host}]"):
+        port = str(default_port)
+    if text.startswith("[") or ":" in host:
         is_valid_host = _is_ipv6(host)
     else:
-        host, _, port = (text if ":" in text else f"{text}:{default_port}").rpartition(":")
         is_valid_host = bool(host) and not any(
-            c in ":/[]@" or c.isspace() or not c.isprintable() for c in host
+            c in "/[]@" or c.isspace() or not c.isprintable() for c in host
         )
     if is_valid_host and port.isascii() and port.isdigit() and len(port) <= 5 and 1 <= int(port) <= 65535:
         return host, int(port)

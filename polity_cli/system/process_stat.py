@@ -4,13 +4,20 @@ import os
 from collections.abc import Iterator
 
 
-def stat_field(pid: int, number: int) -> int:
-    """Return a field of /proc/PID/stat, numbered as in proc(5). Raises OSError.
+def stat_fields(pid: int, *numbers: int) -> list[str]:
+    """Return fields of /proc/PID/stat, from the third on, by their numbers in proc(5). Raises OSError.
 
-    Field 4 is the parent, 8 the terminal's foreground group, 9 has the flags, and 33 the ignored signals.
+    Field 3 is the state, 4 the parent, 8 the terminal's foreground group, 9 has the flags, 22 the start time,
+    and 33 the ignored signals.
     """
-    with open(f"/proc/{pid}/stat", "rb") as file:
-        return int(file.read().rpartition(b")")[2].split()[number - 3])
+    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
+        fields = file.read().rpartition(")")[2].split()  # the name before it may contain anything
+    return [fields[number - 3] for number in numbers]
+
+
+def stat_field(pid: int, number: int) -> int:
+    """Return one numeric field of `stat_fields`. Raises OSError."""
+    return int(stat_fields(pid, number)[0])
 
 
 def ancestors() -> Iterator[int]:

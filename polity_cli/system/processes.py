@@ -11,6 +11,7 @@ from contextlib import suppress
 
 from polity_cli.errors import NotStarted
 from polity_cli.system.clock import SYSTEM, boottime_s
+from polity_cli.system.process_stat import stat_fields
 from polity_cli.system.programs import which
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
@@ -122,7 +123,7 @@ def children(pid: int) -> Iterator[int]:
 def state_of(pid: int) -> str:
     """Return the state letter of proc(5): "?" if the process is hidden from this user, "" if it is gone."""
     try:
-        return _stat_fields(pid, 3)[0]
+        return stat_fields(pid, 3)[0]
     except _GONE_OR_HIDDEN:
         return "" if session_of(pid) is None else "?"
 
@@ -131,7 +132,7 @@ def predates(pid: int, path: str) -> bool:
     """Return whether a process is known to have started before the latest change of a file."""
     try:
         file_age_s = SYSTEM.time() - os.stat(path).st_mtime
-        ticks = int(_stat_fields(pid, 22)[0])  # `starttime`
+        ticks = int(stat_fields(pid, 22)[0])  # `starttime`
     except OSError:
         return False
     latest_start_s = (ticks + 1) / os.sysconf("SC_CLK_TCK")
@@ -200,19 +201,12 @@ def _environment(pid: int) -> list[bytes]:
             with open(f"/proc/{pid}/environ", "rb", buffering=0) as file:
                 if content := file.read(_MAX_ENVIRONMENT_BYTES):
                     return content.split(b"\0")
-            vsize, endcode, env_start, env_end = map(int, _stat_fields(pid, 23, 27, 50, 51))
+            vsize, endcode, env_start, env_end = map(int, stat_fields(pid, 23, 27, 50, 51))
             # Kernel threads and zombies have no memory. `endcode` is set once the environment is in place.
             if not vsize or (endcode and env_start == env_end) or boottime_s() >= until_s:
                 break
             SYSTEM.sleep(EXIT_POLL_S)
     return []
-
-
-def _stat_fields(pid: int, *numbers: int) -> list[str]:
-    """Return fields of /proc/PID/stat, from the third on, by their numbers in proc(5). Raises OSError."""
-    with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
-        fields = file.read().rpartition(")")[2].split()
-    return [fields[number - 3] for number in numbers]
 
 
 def signal_all(pids: Iterable[int], number: int) -> None:

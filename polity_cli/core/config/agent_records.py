@@ -12,6 +12,7 @@ import os
 from contextlib import suppress
 
 from polity_cli.core.config.paths import escaped, expand_home
+from polity_cli.system.host_port import split_port
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -61,7 +62,7 @@ def has_ledger(state_dir: str, namespace: str) -> bool:
 
 def rpc_port(rpc_addr: str) -> str:
     """Return the port of an RPC address, which identifies a Serf agent on its machine."""
-    port = rpc_addr.strip().rpartition(":")[2]
+    port = split_port(rpc_addr.strip())[1]
     return port if port.isdecimal() else _DEFAULT_PORT
 
 

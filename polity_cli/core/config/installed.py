@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from glob import glob
 from typing import NamedTuple
 
+from polity_cli.core.config.agent_records import rpc_port
 from polity_cli.core.config.settings import Settings, load
 from polity_cli.core.consensus.names import composed
 from polity_cli.errors import PolityError
@@ -58,12 +59,5 @@ def is_for_cluster(options: Mapping[str, str], settings: Settings) -> bool:
         unit_settings = load(**location, environ={})
     except PolityError:  # a broken file must not make the unit vanish
         return location.get("namespace", settings.namespace) == settings.namespace
-    return unit_settings.namespace == settings.namespace and _serf_port(unit_settings) == _serf_port(settings)
-
-
-def _serf_port(settings: Settings) -> str:
-    """Return the RPC port, which identifies a Serf agent.
-
-    The host is ignored, because it has several names, such as localhost and 127.0.0.1.
-    """
-    return settings.rpc_addr.rpartition(":")[2]
+    is_same_serf = rpc_port(unit_settings.rpc_addr) == rpc_port(settings.rpc_addr)
+    return is_same_serf and unit_settings.namespace == settings.namespace

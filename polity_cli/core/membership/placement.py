@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from polity_cli.core.transport.port import Node
+from polity_cli.system.host_port import split_port
 
 _ADDRESS_BITS = 128
 
@@ -27,7 +28,7 @@ def positions_of(members: Iterable[Node]) -> dict[str, NodePosition]:
 
 
 def _address_number(address: str) -> int:
-    host = address.rpartition(":")[0].strip("[]")
+    host, _ = split_port(address)
     try:
         return int.from_bytes(socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host))
     except OSError:

@@ -11,6 +11,7 @@ from polity_cli.errors import Unfit
 from polity_cli.services.units.resources.login_sessions import MARK_VARIABLE
 from polity_cli.services.units.resources.states import is_up
 from polity_cli.system import systemd
+from polity_cli.system.process_stat import stat_fields
 from polity_cli.system.systemd import State, SubState
 
 _NAME = r"\w[\w.-]*(?= |$)"
@@ -181,7 +182,7 @@ def is_unchanged(state: State) -> bool:
 
 def start_time(pid: int) -> str:
     """Return the start time of a process (see proc(5)), or "" if it has exited."""
-    with suppress(OSError, IndexError), open(f"/proc/{pid}/stat", errors="replace") as file:
-        fields = file.read().rpartition(")")[2].split()
-        return "" if fields[0] == "Z" else fields[19]
+    with suppress(OSError, IndexError):
+        state, started = stat_fields(pid, 3, 22)
+        return "" if state == "Z" else started
     return ""

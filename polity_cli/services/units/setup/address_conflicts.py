@@ -15,6 +15,7 @@ from polity_cli.services.units.resources.addresses import Address, NetworkInterf
 from polity_cli.system import ethernet
 from polity_cli.system.clock import Deadline
 from polity_cli.system.ethernet import IP
+from polity_cli.system.host_port import split_port
 from polity_cli.system.interfaces import Assigned
 from polity_cli.system.log import logger
 
@@ -127,7 +128,7 @@ def _other_holder(session: Session, role: str, deadline: Deadline) -> _OtherHold
 
 def _node_ips(session: Session) -> dict[str, IP]:
     alive = [node for node in session.members() if node.status == MemberStatus.ALIVE and node.address]
-    return {node.name: ip_address(node.address.rpartition(":")[0].strip("[]")) for node in alive}
+    return {node.name: ip_address(split_port(node.address)[0]) for node in alive}
 
 
 def _unmanaged_entries(network_interfaces: NetworkInterfaces, address: Address) -> list[Assigned]:
