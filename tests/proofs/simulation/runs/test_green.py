@@ -7,6 +7,9 @@ from polity_cli.services.maintenance import arrival
 from tests.proofs.simulation.runs.green import SERVICE, Fault, Script, Trusting, simulate
 from tests.proofs.simulation.runs.green_bugs import BUGS, is_found
 
+REPEATED_DRAIN = Script(drains=True, drain_limits_s=(6.0, 75.0))
+"""The first drain runs out of time, and is repeated."""
+
 
 def test_a_service_that_no_standby_can_start_returns_to_its_node():
     script = Script((("n1", Fault.BROKEN), ("n2", Fault.BROKEN)), drains=True, workers=("n0", "n1", "n2"))
@@ -25,15 +28,31 @@ def test_a_standby_is_needed_while_the_holder_is_not_up(drains, outcome):
 
 
 def test_a_drain_waits_for_a_service_that_is_on_its_way_back():
-    assert simulate(145).outcomes[:2] == ["refused", "returned"]
+    script = REPEATED_DRAIN._replace(
+        faults=(("n1", Fault.BROKEN),),
+        workers=("n3", "n1"),
+        job_nodes=("n2", "n0"),
+        shape="4",
+        seed=145,
+        check_s=12.0,
+    )
+    assert simulate(script).outcomes[:2] == ["refused", "returned"]
 
 
 def test_a_drain_still_tracks_a_service_whose_role_returned_briefly():
-    assert simulate(192).outcomes[0] == "refused"
+    faults = ("n1", Fault.BROKEN), ("n4", Fault.KILLED), ("n2", Fault.FAILED)
+    script = REPEATED_DRAIN._replace(
+        faults=faults, workers=("n3", "n1"), job_nodes=("n1", "n2", "n3"), shape="5", seed=192
+    )
+    assert simulate(script).outcomes[0] == "refused"
 
 
 def test_a_repeated_drain_tracks_a_service_whose_role_returned_briefly():
-    assert simulate(880).outcomes[0] == "refused"
+    faults = ("n2", Fault.BROKEN), ("n1", Fault.BROKEN)
+    script = REPEATED_DRAIN._replace(
+        faults=faults, workers=("n0", "n1", "n2"), job_nodes=("n0", "n2"), seed=880
+    )
+    assert simulate(script).outcomes[0] == "refused"
 
 
 def test_a_drain_gives_up_on_a_start_that_hangs(monkeypatch):
@@ -66,7 +85,15 @@ def test_a_service_that_fails_while_the_drain_waits_is_not_left_down(monkeypatch
 
 
 def test_a_repeated_drain_does_not_rely_on_a_wrong_clock():
-    assert simulate(731).outcomes[0] == "refused"
+    script = REPEATED_DRAIN._replace(
+        faults=(("n2", Fault.BROKEN), ("n2", Fault.BEHIND)),
+        workers=("n0", "n2"),
+        job_nodes=("n0", "n2", "n1"),
+        has_health=True,
+        seed=731,
+        check_s=12.0,
+    )
+    assert simulate(script).outcomes[0] == "refused"
 
 
 def test_two_disagreeing_clocks_do_not_lock_out_a_job():
