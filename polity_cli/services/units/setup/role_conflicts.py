@@ -81,9 +81,11 @@ def check_default_role(session: Session, definition: Definition, deadline: Deadl
     if role in services:
         return
     check_units(definition, services)
-    if len(definition.services) > 1 and (silent := silent_nodes(session, reports, deadline)):
-        if not _is_recorded_as_service(session, role, deadline):
-            _check_other_default_roles(session, definition, services, silent, deadline)
+    if len(definition.services) < 2:
+        return
+    silent = silent_nodes(session, reports, deadline)
+    if silent and not _is_recorded_as_service(session, role, deadline):
+        _check_other_default_roles(session, definition, services, silent, deadline)
 
 
 def _check_other_default_roles(
