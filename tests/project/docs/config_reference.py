@@ -237,7 +237,6 @@ TABLES = {
 }
 _DEFAULTS_IN_WORDS = {
     ("", "state_dir"): "that of your [installed agent](cluster.md#installing-the-agent); at first "
-    "that of your [installed agent](cluster.md#installing-the-agent); at first "
     "`/var/lib/polity` for root, otherwise `$XDG_STATE_HOME/polity`",
     ("", "rpc_user"): "most local users are trusted",
     ("", "watchdog_device"): "the first usable device",
