@@ -107,7 +107,7 @@ def test_a_voter_that_was_down_does_not_show_its_return_as_the_start(cluster):
 def test_the_reason_of_a_proposal_that_lost_is_not_shown():
     chosen, lost = Tenure(1, "n1", b"chosen"), Tenure(1, "n1", b"lost")
     log = [entry_of(lost, 0, is_chosen=False, reason="other")]
-    ledger = SimpleNamespace(history=lambda *_: log)
+    ledger = SimpleNamespace(history=lambda *_: log, irregular_roles=list)
     assert note_in_ledger(ledger, "role", chosen) == ""
     log.append(entry_of(chosen, 0, is_chosen=False, reason="nightly [command 12ab]"))
     assert note_in_ledger(ledger, "role", chosen).endswith(" reason: nightly")

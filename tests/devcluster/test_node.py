@@ -21,8 +21,7 @@ def pids(node: DevNode) -> list[int | None]:
     return [node.serf_pid, node.voter_pid]
 
 
-@pytest.mark.parametrize("keyword", ["guard", "children"])
-def test_a_node_is_killed_when_its_guard_is_closed(tmp_path, keyword):
+def test_a_node_is_killed_when_its_guard_is_closed(tmp_path):
     network, guard = claim_network(1), Children()
     try:
         node = DevNode(
@@ -32,7 +31,7 @@ def test_a_node_is_killed_when_its_guard_is_closed(tmp_path, keyword):
             folder=tmp_path,
             settings=Settings(voters="none"),
             peers=lambda node: [],
-            **{keyword: guard},
+            children=guard,
         )
         node.start()
         assert node.members() == {"n1": "alive"}

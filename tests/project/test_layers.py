@@ -65,6 +65,7 @@ PURE = {
     "collections.abc",
     "enum",
     "functools",
+    "heapq",
     "itertools",
     "math",
     "statistics",

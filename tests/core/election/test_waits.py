@@ -10,14 +10,11 @@ from polity_cli.api import Polity
 from polity_cli.cli.common.progress import ProgressLine
 from polity_cli.cli.maintenance.waiting import retry_loop_for
 from polity_cli.core.consensus import messages as m
-from polity_cli.core.election.request import ElectionRequest
-from polity_cli.library.election import elect_node
 from polity_cli.monitoring.status.status import Status
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.lifecycle import Run
 from polity_cli.roles.run.spec import CommandSpec, RunSpec
 from polity_cli.system import waits
-from polity_cli.system.clock import Deadline
 from tests.proofs.simulation.slow_agents import SPARE, Site, elect
 from tests.proofs.simulator.ports import SimPort
 from tests.real.cluster.commands import OK, ask, ok
@@ -48,8 +45,10 @@ def test_the_standby_of_a_service_does_not_wait_for_its_agent(three):
     assert not three.patient
 
 
-def test_an_election_of_the_library_waits_for_its_agent(three):
-    elect_node(three.session("n1"), ElectionRequest("job"), Deadline(15), take_over=False)
+def test_an_election_of_the_library_waits_for_its_agent(three, monkeypatch):
+    with Polity() as polity:
+        monkeypatch.setattr(Polity, "_client", three.client("n1"))
+        polity.run_election("job").result()
     assert three.patient
 
 

@@ -25,6 +25,7 @@ class Voters:
 
     problem, failed_s = "", -inf
     attempt = threading.Lock
+    lists_every_role = True
 
     def __init__(self, can_list):
         self.queries = 0

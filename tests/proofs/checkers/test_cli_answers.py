@@ -24,6 +24,7 @@ def answer(command: str, outcome: str, **keys: Any) -> dict[str, Any]:
             "source": "quorum",
             "slot": None,
             "is_paused": False,
+            "halt": None,
             "holder_status": None,
             "waiting": None,
             "address": None,
