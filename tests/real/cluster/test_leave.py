@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from polity_cli.core.operations.active_roles import ActiveRoleReader
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.retirement import other_users
 from polity_cli.devcluster import wait_for
 from polity_cli.serf.tags import tags_of
@@ -102,7 +102,7 @@ def test_old_locks_are_not_listed_and_do_not_prevent_a_leave(nodes):
             session.elect(f"invoice-{number}")
             session.recall(f"invoice-{number}")
         wait_for(
-            lambda: list(ActiveRoleReader().read(session, Deadline(TIMEOUT_S))) == ["report"],
+            lambda: list(read_active(session, Deadline(TIMEOUT_S))) == ["report"],
             TIMEOUT_S,
             "a list without the old locks",
         )
