@@ -10,7 +10,6 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from polity_cli.core.transport.port import Node
-from polity_cli.system.host_port import split_port
 
 _ADDRESS_BITS = 128
 
@@ -24,11 +23,10 @@ class NodePosition(NamedTuple):
 
 def positions_of(members: Iterable[Node]) -> dict[str, NodePosition]:
     """Return the position of each of Serf's members."""
-    return {node.name: NodePosition(node.zone, _address_number(node.address)) for node in members}
+    return {node.name: NodePosition(node.zone, _address_number(node.host)) for node in members}
 
 
-def _address_number(address: str) -> int:
-    host, _ = split_port(address)
+def _address_number(host: str) -> int:
     try:
         return int.from_bytes(socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host))
     except OSError:

@@ -10,6 +10,7 @@ from typing import NamedTuple, Protocol
 
 from polity_cli.core.consensus.messages import Announce, Query, Read, Reply
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.host_port import split_port
 
 GOSSIP_TICK_S = 0.2
 """Serf's gossip interval. Each round trip through Serf takes up to this long."""
@@ -46,6 +47,11 @@ class Node(NamedTuple):
     """Whether `polity leave` has succeeded on the node, so that it has neither work nor a vote."""
     leaving_since: int = 0
     """The Unix time at which the node began to leave, or 0 if that is unknown."""
+
+    @property
+    def host(self) -> str:
+        """The IP address in `address`. Agents compare that text, so it cannot get brackets for IPv6."""
+        return split_port(self.address, has_port=True)[0]
 
     @property
     def may_be_spare(self) -> bool:

@@ -230,7 +230,7 @@ class Status:
         holders = {tenure.holder for tenure in tenures.values()}
         voters = {voter.node for voter in session.voter_list().voters}
         self._addresses = {
-            name: node.address.rpartition(":")[0]
+            name: node.host
             for name, node in members.items()
             if node.address and (name in holders or name in voters)
         }

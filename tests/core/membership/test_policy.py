@@ -156,7 +156,7 @@ def test_an_invalid_max_voters_is_rejected(tmp_path, value):
         settings_of(tmp_path, f"max_voters = {value}")
 
 
-@pytest.mark.parametrize("address", ["10.0.{}.{}:7946", "fd00:{}::{}:7946"])
+@pytest.mark.parametrize("address", ["10.0.{}.{}:7946", "fd00:{}::{}:7946", "fd00:{}:a:b:c:d:e:{}:7946"])
 def test_addresses_choose_the_spare_but_cause_no_change(address):
     members = [
         Node(f"n{number}", "alive", True, address.format(subnet, number))
