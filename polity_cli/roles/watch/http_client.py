@@ -92,6 +92,8 @@ def _reason(error: BaseException) -> str:
                 return "no answer within the timeout"
             case OSError(strerror=str(text)):
                 return text
+            case requests.exceptions.InvalidSchema() if "SOCKS" in str(cause):
+                return "the SOCKS proxy in the environment needs the Python package PySocks"
             case HTTPException():
                 return "its response is not valid HTTP"
             case OSError(args=[str(text)]) if text.startswith(("Tunnel connection", "Could not find")):

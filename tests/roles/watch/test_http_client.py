@@ -3,6 +3,7 @@
 import os
 import ssl
 import subprocess
+from importlib.util import find_spec
 
 import pytest
 
@@ -88,3 +89,12 @@ def test_only_the_login_in_the_url_is_sent(send, tmp_path, monkeypatch):
         None,
         "Basic bWU6cEBzcw==",
     ]
+
+
+def test_missing_support_for_socks_is_the_reason(send, monkeypatch):
+    if find_spec("socks"):
+        pytest.skip("PySocks is installed")
+    with receiver() as server:
+        monkeypatch.setenv("all_proxy", f"socks5://127.0.0.1:{server.port}")
+        with pytest.raises(DeliveryFailed, match="SOCKS proxy in the environment needs"):
+            send(server.url)
