@@ -47,10 +47,35 @@ def test_a_link(localtime, tmp_path, target, name):
     assert name_of_the_same_zone() == name
 
 
-@pytest.mark.parametrize("name", ["Europe/Berlin", "America/New_York", "Asia/Kolkata", "UTC"])
+@pytest.mark.parametrize(
+    "name", ["Europe/Berlin", "America/New_York", "Asia/Kolkata", "Etc/GMT-3", "Etc/GMT+12", "UTC"]
+)
 def test_a_copy(localtime, name):
     shutil.copy(Path(ZONE_FOLDER, name), localtime)
     assert name_of_the_same_zone() == name
+
+
+def test_a_copy_is_not_named_after_another_country(localtime):
+    shutil.copy(Path(ZONE_FOLDER, "Europe/Oslo"), localtime)
+    assert name_of_the_same_zone() in ("Europe/Oslo", "Europe/Berlin")  # some builds of tzdata merge these
+
+
+@pytest.mark.parametrize(
+    ("source", "target"),
+    [
+        ("/usr/share/zoneinfo/Europe/Berlin", "Asia/Shanghai"),
+        ("/usr/share/zoneinfo/Europe/Berlin", "Europe/Berlin"),
+        ("/usr/share/zoneinfo/Europe/Unknown", "Etc/UTC"),
+        ("/etc/localtime", "Etc/UTC"),
+    ],
+)
+def test_a_mount_over_the_zone_of_an_image(localtime, tmp_path, monkeypatch, source, target):
+    (path := tmp_path / "zoneinfo" / target).parent.mkdir(parents=True)
+    shutil.copy(BERLIN, path)
+    localtime.symlink_to(path)
+    (mounts := tmp_path / "mountinfo").write_text(f"9 1 8:1 {source} {path} ro - ext4 /dev/sda1 rw\n")
+    monkeypatch.setattr(time_zone, "_MOUNTS_FILE", str(mounts))
+    assert name_of_the_same_zone() == "Europe/Berlin"
 
 
 def test_a_copy_from_another_version_of_tzdata(localtime):
