@@ -53,6 +53,7 @@ def test_during_a_change_the_table_shows_who_joins_and_leaves_and_needs_both_quo
         status("c\n", "failed", answers=False, joins=True, set_back=True),
     )
     assert changing.startswith("CHANGING to 2 voters, quorum 2 ")
+    assert "may fail" not in changing
     assert rows == [
         "  a    alive     answers      61",
         "  b    alive     answers      62  leaves",

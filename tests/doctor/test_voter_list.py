@@ -117,7 +117,7 @@ def test_during_a_change_doctor_and_voters_report_the_weaker_voter_set(simulated
     assert (found.level, found.text[: len(text)]) == (level, text)
     assert read_voter_status(cluster.session("n3"), deadline=Deadline(5)).quorum_margin == margin
     # The status and `/ready` rely on reads, so those must fail in the same cases.
-    with pytest.raises(NoQuorum) if margin < 0 else nullcontext():
+    with pytest.raises(NoQuorum, match="both the old and the new voters") if margin < 0 else nullcontext():
         cluster.session("n3").tenure_of("ready", deadline=Deadline(5))
-    with pytest.raises(NoQuorum) if margin < 0 else nullcontext():
+    with pytest.raises(NoQuorum, match="both the old and the new voters") if margin < 0 else nullcontext():
         cluster.session("n3").holders(deadline=Deadline(5))

@@ -11,7 +11,7 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import CommandGroup, Options, with_options
 from polity_cli.cli.common.repeat import print_changes
 from polity_cli.cli.common.terminal import printable
-from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
+from polity_cli.cli.common.voter_list_text import counted
 from polity_cli.cli.membership import change as voters_change
 from polity_cli.cli.membership.reconcile import reconcile
 from polity_cli.cli.membership.rescue import rescue
@@ -177,9 +177,10 @@ def voter_table(status: VoterListStatus) -> str:
         f"voter list version {voter_list.epoch} of cluster {voter_list.polity.hex()}"
     )
     if voter_list.is_joint:
+        goal = voter_list.goal
         head += (
-            f"\nCHANGING to {describe_voter_set(voter_list.goal)}; until then, decisions need both the old "
-            "and the new voters"
+            f"\nCHANGING to {counted(goal.n, 'voter')}, quorum {goal.q} ({goal.rule}); until then, decisions "
+            "need both the old and the new voters"
         )
     width = max(len(_with_zone(row.node, status)) for row in status.voters)
     state_width = max(len(_state(row)) for row in status.voters)

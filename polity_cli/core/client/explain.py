@@ -22,6 +22,7 @@ from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
 
 ADD_TAKE_OVER = "To replace such a holder automatically, add --take-over"
+BOTH_QUORUMS = "the voter list is changing, so a quorum of both the old and the new voters is needed"
 TRY_AGAIN = (
     "the request is not pending, so it is safe to try again; run `polity voters` to see which voters are down"
 )
@@ -93,7 +94,8 @@ def error_of(
                 return error
             return RoleUnfilled(f"nobody holds {role}", hint=why_vacant(role))
         case Verdict.NO_QUORUM:
-            lack = f"{outcome.required} of {outcome.population} voters are needed"
+            needed = f"{outcome.required} of {outcome.population} voters are needed"
+            lack = BOTH_QUORUMS if voter_list.is_joint else needed
             lack += f"; no answer from {silent}" if silent else ""
             return NoQuorum(f"no quorum for {role}: {lack}", lack=lack, hint=TRY_AGAIN)
         case Verdict.UNKNOWN:

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TypeVar
 
 from polity_cli.core.client.broadcast import Broadcaster, Replied
+from polity_cli.core.client.explain import BOTH_QUORUMS
 from polity_cli.core.client.setup_hints import missing_voters_hint
 from polity_cli.core.consensus import active_roles, history, listing, survey, tally
 from polity_cli.core.consensus import messages as m
@@ -509,8 +510,8 @@ def _ask_quorum(
         return [answer for answer in last.outcome.answers if isinstance(answer, kind)]
     have = last.progress.have
     silent = last.progress.silent
+    needed = f"but {BOTH_QUORUMS}" if last.voter_list.is_joint else f"{last.progress.need} are needed"
     raise NoQuorum(
-        f"{have} of {len(last.voters)} voters answered, {last.progress.need} are needed; "
-        f"no answer from {', '.join(silent)}",
+        f"{have} of {len(last.voters)} voters answered, {needed}; no answer from {', '.join(silent)}",
         hint=f"see `polity voters`; {advice}",
     )
