@@ -6,8 +6,8 @@ from polity_cli import __version__
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import on_all, wait_for
+from tests.real.hosts.old_releases import INSTALLS_S, set_up_release
 from tests.real.hosts.services import SLEEPS, active, answer, install, running, wait_until_standing_by
-from tests.real.hosts.test_upgrade import INSTALLS_S, set_up_release
 
 pytestmark = [
     pytest.mark.release,

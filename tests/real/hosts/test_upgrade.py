@@ -14,14 +14,13 @@ from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.machine import ROOT
+from tests.real.hosts.old_releases import INSTALLS_S, check_out_release, set_up_release
 from tests.real.hosts.package import run
 from tests.real.hosts.services import install, pid, running, wait_until_standing_by
-from tests.real.hosts.tutorial import steps, type_in
 from tests.support.needs import demand
 from tests.support.releases import LATEST
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # the tests build and download packages
-INSTALLS_S = 300
 PIPX = "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/wheels pipx"
 ADDRESS = "10.0.0.100"
 SERVER = """import socket
@@ -31,20 +30,6 @@ while data := client.recv(1):
 """
 WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/shared/done; do sleep 1; done"
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
-
-
-def check_out_release(source, commit=LATEST):
-    run("git", "clone", "--quiet", "--shared", "--no-checkout", ROOT, source)
-    run("git", "-C", source, "checkout", "--quiet", commit)
-
-
-def set_up_release(site, commit, source):
-    """Build the package of this commit in the folder `source`, and follow the README with it."""
-    check_out_release(source, commit)
-    run(source / "scripts/package", site.shared / "old")
-    for host in site.hosts:
-        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=INSTALLS_S)
-    type_in(site, steps("README.md", "Set up a cluster"))
 
 
 @pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
