@@ -3,6 +3,7 @@
 import getpass
 import json
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -115,6 +116,7 @@ SU = "su nobody --shell /bin/bash --command"
     [
         f"{SU} '(sleep 1; echo 1000) &' >lines",
         f"{SU} 'seq 1000 > >(sleep 1; wc -l)' >lines 2>/dev/null",
+        f"{SU} '(sleep 1; echo 1000) &' >lines 2>log",
     ],
 )
 def test_a_lock_waits_for_the_processes_in_the_session_of_su(lock, tmp_path, script):
@@ -137,6 +139,14 @@ def test_a_process_of_su_is_a_daemon_only_if_it_has_detached(lock, script, optio
     done = lock(f"{SU} '{script}'", *options.split())
     assert done.returncode == code, done
     assert "which polity is stopping: " in done.stderr
+
+
+@needs_root
+def test_a_lock_waits_for_the_processes_on_the_terminal_of_sudo(lock, tmp_path):
+    demand(None if shutil.which("sudo") and shutil.which("script") else "sudo or script is not installed")
+    (tmp_path / "backup").write_text("trap '' HUP; seq 1000 > >(sleep 1; wc -l >lines)")
+    assert lock("script -qec 'sudo bash backup' /dev/null").returncode == 0
+    assert (tmp_path / "lines").read_text() == "1000\n"
 
 
 def test_a_job_waits_for_daemons_too(lock, tmp_path):

@@ -7,8 +7,8 @@ A process that reads its input from a daemon, and writes back to one, counts as 
 starts its ProxyCommand or ProxyJump before the master detaches, so the proxy stays in the session for as
 long as the master runs.
 
-`su -c` and `runuser -c` run their shell in a new session, so its background processes are outside the
-command's session without being daemons. `_sessions_of_su` recognizes them.
+`su -c`, `runuser -c` and, on a terminal, `sudo` start a new session, so their background processes are
+outside the command's session without being daemons. `_unfinished_sessions` recognizes them.
 """
 
 import os
@@ -35,7 +35,7 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     """
     session_of = {pid: processes.session_of(pid) for pid in pids}
     others = {pid: session for pid, session in session_of.items() if session and session not in sessions}
-    own_sessions = {*sessions, *_sessions_of_su(others), None}
+    own_sessions = {*sessions, *_unfinished_sessions(others), None}
     in_session = [pid for pid in pids if session_of[pid] in own_sessions]
     daemons = set(pids).difference(in_session)
     if not (in_session and daemons):
@@ -46,30 +46,26 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     return [pid for pid in in_session if pid not in helpers]
 
 
-def _sessions_of_su(session_of: Mapping[int, int]) -> set[int]:
-    """Return the sessions in which another user's shell has exited, and left unfinished processes.
+def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
+    """Return the sessions whose leader has exited, and left unfinished processes.
 
     A daemon leads its session. One that forks twice does not, but it detaches its standard streams.
     """
     return {
-        session
-        for pid, session in session_of.items()
-        if session not in session_of and _is_of_another_user(pid) and _is_attached(pid)
+        session for pid, session in session_of.items() if session not in session_of and _may_be_attached(pid)
     }
 
 
-def _is_of_another_user(pid: int) -> bool:
-    with suppress(OSError):
-        return os.stat(f"/proc/{pid}").st_uid != os.geteuid()
-    return False
-
-
-def _is_attached(pid: int) -> bool:
-    """Return whether a process is part of a pipeline, or still has the command's stderr."""
-    if _pipe_end(pid, "0") or _pipe_end(pid, "1"):
-        return True
-    with suppress(OSError):
-        return os.readlink(f"/proc/{pid}/fd/2") == os.readlink("/proc/self/fd/2") != os.devnull
+def _may_be_attached(pid: int) -> bool:
+    """Return False if all standard streams of a process are known to be closed or /dev/null."""
+    for fd in range(3):
+        try:
+            if os.readlink(f"/proc/{pid}/fd/{fd}") != os.devnull:
+                return True
+        except FileNotFoundError:
+            continue
+        except OSError:
+            return True
     return False
 
 
