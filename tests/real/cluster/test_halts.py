@@ -135,8 +135,9 @@ def test_another_command_on_the_halted_node_does_not_end_the_halt(nodes, role, t
     failed, other, _ = nodes
     run(failed, "run", role, *HALTING, "false", code=1)
     error = run(failed, "run", role, *options, "touch", str(tmp_path / "ran"), code=3)[1]
-    assert f"has halted on {failed.name}" in error
-    assert "--keep-on-failure" in error
+    cause, hint = error.splitlines()[-2:]
+    assert f"has halted on {failed.name}" in cause
+    assert "--keep-on-failure" in hint
     assert not (tmp_path / "ran").exists()
     assert ask(other, "who", role).data["halt"] == "the command ended with 1"
 

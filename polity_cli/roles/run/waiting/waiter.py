@@ -27,7 +27,7 @@ from polity_cli.errors import (
     Paused,
     PolityError,
 )
-from polity_cli.roles.run.conflicts import HolderInDoubt, all_seats_error
+from polity_cli.roles.run.conflicts import Halted, HolderInDoubt, all_seats_error
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.slots.waiting_slot import WaitingSlot
 from polity_cli.roles.run.spec import RunSpec, ServiceSpec
@@ -349,10 +349,14 @@ class Waiter:
             self._why = why
             if spec.wait:
                 self.messages.report_cause(self._spec, why)
-        elif not any(_is_restart_delayed(seat) for seat in seats.all):
+        elif not (self._is_halted_here(seats) or any(_is_restart_delayed(seat) for seat in seats.all)):
             self._why = Busy(
                 f"other processes are ahead in the queue for {spec.role}", hint="see `polity who`"
             )
+
+    def _is_halted_here(self, seats: Seats) -> bool:
+        """Return whether this node's own halt refused the run. To a query, such a seat looks free."""
+        return isinstance(self._why, Halted) and any(seat.is_held_by(self._node) for seat in seats.all)
 
     def _check_deadline(self) -> None:
         """Raise the error that caused the wait, if the run's time limit for waiting has been reached."""
