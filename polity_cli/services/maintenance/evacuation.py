@@ -32,7 +32,7 @@ from polity_cli.roles.run.work_lock import node_with_work, strays
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
-from polity_cli.services.maintenance.holders import has_command, kind_of_holder
+from polity_cli.services.maintenance.holders import describe_gone_holder, has_command, kind_of_holder
 from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
@@ -75,7 +75,12 @@ class MoveDeferred(NamedTuple):
 
 
 _RUNNING_JOB = MoveDeferred("is still running")
-_RUNNING_LOCK = MoveDeferred(f"is still running, {LOCK_MAY_FINISH}", is_lock=True)
+
+
+def _wait_for_lock(session: Session, tenure: Tenure) -> MoveDeferred:
+    if gone := describe_gone_holder(session, tenure):
+        return MoveDeferred(f"may still be running: {gone}")
+    return MoveDeferred(f"is still running, {LOCK_MAY_FINISH}", is_lock=True)
 
 
 class Evacuation:
@@ -198,7 +203,7 @@ class Evacuation:
                     return Obstacle(f"{result.role} is moving off {self._node}")
                 deferred[role] = result
             elif has_command(session, role, tenure):
-                deferred[role] = _RUNNING_LOCK
+                deferred[role] = _wait_for_lock(session, tenure)
             else:
                 elected.append(role)
         if not deferred:
@@ -241,7 +246,7 @@ class Evacuation:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
         kind = kind_of_holder(session, role, tenure, kind)
         if kind is not Kind.SERVICE:
-            return _RUNNING_JOB if kind is Kind.JOB else _RUNNING_LOCK
+            return _RUNNING_JOB if kind is Kind.JOB else _wait_for_lock(session, tenure)
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return MoveDeferred(_why_waiting(wait))

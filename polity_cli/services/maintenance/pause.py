@@ -31,7 +31,7 @@ from polity_cli.roles.run import disk_pins, pins, reasons
 from polity_cli.roles.run.handover import is_held_by_run, wait_for_runs
 from polity_cli.roles.run.takeover import DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
-from polity_cli.services.maintenance.holders import KeptRoles, kind_of_holder
+from polity_cli.services.maintenance.holders import KeptRoles, describe_gone_holder, kind_of_holder
 from polity_cli.services.maintenance.pause_place import PausePlace
 from polity_cli.services.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.services.maintenance.refusals import enforce
@@ -253,7 +253,9 @@ class Pause:
         kind = kind_of_holder(session, seat, held, recorded)
         if kind is Kind.SERVICE:
             return None
-        if kind is Kind.LOCK:
+        if gone := describe_gone_holder(session, held):
+            text = f"{seat} is not paused: {gone}"
+        elif kind is Kind.LOCK:
             text += f", {LOCK_MAY_FINISH}. {HOW_TO_MARK_A_SERVER}"
         return Obstacle(text, _WAIT_OR_FORCE)
 

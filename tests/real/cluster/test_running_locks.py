@@ -53,6 +53,23 @@ def test_a_pause_waits_for_the_command_of_a_lock_and_goes_before_its_waiters(nod
         assert work.starts(role) == []
 
 
+@pytest.mark.parametrize("options", [(), ("--keep-on-failure",)], ids=str)
+def test_a_wait_for_the_lock_of_a_failed_node_says_so(cluster, tmp_path, options):
+    n1, n2, n3 = configured(cluster, tmp_path).nodes
+    with Workload(tmp_path, n3) as work:
+        task = work.job(n1, "reindex", "--grace", "600", *options)
+        task.send_signal(signal.SIGSTOP)  # so that it cannot release the role
+        n1.kill()
+        try:
+            wait_for(lambda: n2.members()["n1"] == "failed", WAIT_LIMIT_S, "Serf to notice")
+            for words in (("pause", "reindex"), ("drain", "n1")):
+                error = told(n2, *words, "--timeout", "5")[1]["error"]
+                assert "n1 holds it, and is failed in Serf" in error
+                assert "A server never finishes" not in error
+        finally:
+            task.kill()
+
+
 def test_a_forced_pause_stops_a_lock(nodes, role, tmp_path):
     with Workload(tmp_path, nodes["n3"]) as work:
         task = work.job(nodes["n1"], role, "--wait", "--keep")
