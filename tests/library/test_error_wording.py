@@ -45,6 +45,7 @@ ONLY_COMMANDS = {
     "roles/run/releasing/survivors.py:_stop_privileged_steps": "only a run on a terminal leaves survivors",
     "roles/run/releasing/release.py:_report_halt": "only a command has --keep-on-failure",
     "roles/run/releasing/release.py:_why_halted": "only a command has --keep-on-failure",
+    "roles/run/conflicts.py:halted_here_error": "only a command has --keep-on-failure",
     "roles/run/halts.py": "the holder of a halted role is always a command",
     "roles/run/reasons.py": "the reasons in a role's log are protocol",
     "roles/run/waiting/reload.py": "a block reloads no settings",
