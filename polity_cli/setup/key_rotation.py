@@ -1,19 +1,27 @@
 """Replaces the encryption key of a running Serf cluster."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from polity_cli.core.client.client import Client
 from polity_cli.core.config.settings import Settings
-from polity_cli.errors import SerfTimeout, Unfit
+from polity_cli.errors import Busy, Drained, LostElection, SerfTimeout, StillWorking, Unfit
+from polity_cli.library.hold import Hold
+from polity_cli.roles.run.spec import BlockSpec, Bounds, RunSpec
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import SerfKeyError
 from polity_cli.setup.keys import new_key
+from polity_cli.system.stop import Stop
 
+_LOCK = "polity-rotate-key"
 _STEP_S = 60.0
 """The timeout of a step. Serf itself waits up to 12 s for the answers of 1,000 nodes on a LAN."""
 
 
 def replace_keys(serf: SerfClient, settings: Settings, *, force: bool) -> int:
-    """Make a new key the only one, and return the number of nodes. Raises Unfit and SerfError.
+    """Make a new key the only one, and return the number of nodes. Raises PolityError.
 
     Each step starts only after all live nodes have confirmed the previous one, so they can always decrypt
     each other's messages.
@@ -27,7 +35,32 @@ def replace_keys(serf: SerfClient, settings: Settings, *, force: bool) -> int:
             hint="start them first, or add --force. They are then locked out until you run `polity join` "
             "on them",
         )
-    key = new_key()
+    with _exclusively(settings):
+        return _switch_to(serf, new_key())
+
+
+@contextmanager
+def _exclusively(settings: Settings) -> Iterator[None]:
+    """Hold a cluster-wide lock. Overlapping rotations remove each other's keys, which splits the cluster."""
+    with Client(settings) as client:
+        lock = Hold(RunSpec(_LOCK, BlockSpec(), Bounds(), takes_over=True), client, Stop())
+        try:
+            lock.acquire()
+        except (Busy, LostElection):
+            raise StillWorking(
+                "this command changed nothing, because another `polity rotate-key` is running",
+                hint=f"one run changes the key on all nodes. `polity who {_LOCK}` shows where it runs",
+            ) from None
+        except Drained as error:
+            error.hint = "the key was not changed. Run this command on another node"
+            raise
+        try:
+            yield
+        finally:
+            lock.release()
+
+
+def _switch_to(serf: SerfClient, key: str) -> int:
     try:
         old_keys = serf.list_keys(timeout_s=_STEP_S).keys
         serf.install_key(key, timeout_s=_STEP_S)

@@ -4,9 +4,10 @@ import json
 
 import pytest
 
+from polity_cli import Polity
 from polity_cli.devcluster import wait_for
 from polity_cli.setup.keys import new_key
-from tests.real.cluster.commands import ask, ok
+from tests.real.cluster.commands import NO, ask, ok
 from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
@@ -34,6 +35,17 @@ def test_a_rotation_leaves_one_new_key_and_waits_for_absent_nodes(cluster, tmp_p
     assert key in keys_of(n1)
     ok(ask(n1, "rotate-key", "--force"))
     assert key not in keys_of(n1)
+
+
+def test_a_second_rotation_changes_nothing_while_one_is_running(cluster, tmp_path):
+    (keyring := tmp_path / "keyring").write_text(json.dumps([old := new_key()]))
+    n1, n2, _ = cluster(3, voters="agent", serf_config={"keyring_file": str(keyring)}).nodes
+    with Polity(rpc_addr=n1.rpc_addr, state_dir=n1.state_dir) as first, first.hold("polity-rotate-key"):
+        for node in (n1, n2):
+            answer = ask(node, "rotate-key")
+            assert (answer.code, list(keys_of(node))) == (NO, [old])
+            assert "another `polity rotate-key` is running" in answer.data["error"]
+    ok(ask(n2, "rotate-key"))
 
 
 @pytest.mark.parametrize(

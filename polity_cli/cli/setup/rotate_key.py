@@ -14,7 +14,8 @@ from polity_cli.system.waits import waiting_for
     "rotate-key",
     cls=Command,
     short_help="Replace the cluster's encryption key without downtime.",
-    exits=(2, 7, 8, 130),
+    exits=(2, 3, 5, 6, 7, 8, 130),
+    meanings={3: "another rotation is running, or this node is drained"},
     example="polity rotate-key",
 )
 @click.option("--force", is_flag=True, help="Continue although nodes are down, and lock them out.")
