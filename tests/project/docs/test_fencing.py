@@ -184,3 +184,11 @@ def test_the_ssh_script_can_only_run_the_guarded_command(tmp_path: Path) -> None
         check=False,
     )
     assert escape.returncode == 2
+
+
+def test_the_backup_over_ssh_fails_if_tar_does(tmp_path):
+    (example,) = (block for block in blocks("guides/fencing", "sh") if "| ssh" in block)
+    for name, text in {"run-backup": example, "tar": "#!/bin/sh\nexit 2", "ssh": "#!/bin/sh\ncat"}.items():
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o755)
+    assert subprocess.run([tmp_path / "run-backup"], env={"PATH": f"{tmp_path}:/usr/bin"}).returncode == 2
