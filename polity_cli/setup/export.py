@@ -7,6 +7,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from polity_cli.services.jobs.definition import options_in
+from polity_cli.services.jobs.environment import VALUE_PREFIX
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 
@@ -21,6 +22,9 @@ trap 'exit 130' INT
 unset SERF_RPC_ADDR POLITY_RPC_AUTH_FILE POLITY_STATE_DIR POLITY_NAMESPACE POLITY_CONFIG
 failures=
 failed() { failures="${failures:+$failures, }$1"; }"""
+_VERSION_CHECK = """\
+# Every user can read a command line, so the values of --env go there only for a release that needs it.
+case $(polity --version) in 'polity 0.11.'*) inline=yes ;; *) inline= ;; esac"""
 _SCRIPT_END = """\
 if [ -n "$failures" ]; then
     printf 'polity: `add` has failed for: %s\\n' "$failures" >&2
@@ -31,12 +35,15 @@ fi
 
 
 class AddCommand(NamedTuple):
-    """The command that reproduces a local service or job. `options` holds its stored options by name."""
+    """The command that reproduces a local service or job. `options` holds its stored options by name.
+
+    `args` has only the names of a job's --env variables, and `variables` has their values.
+    """
 
     role: str
     args: list[str]
     options: Mapping[str, str] = {}
-    has_secrets: bool = False
+    variables: Mapping[str, str] = {}
 
 
 def add_commands() -> Iterator[AddCommand]:
@@ -49,7 +56,9 @@ def add_commands() -> Iterator[AddCommand]:
             )
     for units in JobUnits.all():
         if job := units.definition():
-            yield AddCommand(job.role, ["polity", *job.add_args()], job.options, bool(job.variables))
+            yield AddCommand(
+                job.role, ["polity", *job.add_args(hides_values=True)], job.options, job.variables
+            )
 
 
 def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
@@ -58,12 +67,24 @@ def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
     if not_carried:
         comments.append("# Not included:")
         comments += [_comment(f"  {note}") for note in not_carried]
-    commands = [
-        f"{' '.join(map(_quote_argument, addition.args))} || failed {_quoted(addition.role)}"
-        for addition in additions
-    ]
+    commands = [f"{_command_line(addition)} || failed {_quoted(addition.role)}" for addition in additions]
+    if any(addition.variables for addition in additions):
+        commands.insert(0, _VERSION_CHECK)
     parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _SCRIPT_END]
     return "\n\n".join(parts)
+
+
+def _command_line(addition: AddCommand) -> str:
+    """Return the command for the shell. It gets the values of --env through its environment."""
+    args = addition.args
+    words = list(map(_quote_argument, args))
+    if not addition.variables:
+        return " ".join(words)
+    for at in range(1, args.index("--") if "--" in args else len(args)):
+        if args[at - 1] == "--env":
+            words[at] += f'${{inline:+"=${VALUE_PREFIX}{args[at]}"}}'
+    values = [f"{VALUE_PREFIX}{name}={_quoted(value)}" for name, value in addition.variables.items()]
+    return f"(export {' '.join(values)}\n    {' '.join(words)})"
 
 
 def _comment(text: str) -> str:

@@ -24,6 +24,8 @@ from polity_cli.system.systemd import State, UnitFileState
 from polity_cli.system.unit_files import read
 
 _NODE_SPECIFIC_OPTIONS = (*LOCATION, "interface")
+_SETTINGS_FROM_JOIN = ("rpc_user", "rpc_auth_file")
+"""`polity join` writes these on the new node, which has a token of its own."""
 _PACKAGE_DIRECTORIES = ("/lib/", "/usr/lib/")
 _OWN_DROP_IN = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
 _CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
@@ -153,7 +155,8 @@ def _configuration(lines: Sequence[AddCommand]) -> Iterator[str]:
         except BadConfiguration:  # its text may quote a secret
             yield f"{path}: settings that cannot be read"
             continue
-        names = [*values, *(f"[{name}]" for name in tables if name != "roles")]
+        names = [name for name in values if name not in _SETTINGS_FROM_JOIN]
+        names += [f"[{name}]" for name in tables if name != "roles"]
         names += [f"[roles.{role}]" for role in tables.get("roles", {})]
         if names:
             yield f"{path}: {', '.join(names)}"

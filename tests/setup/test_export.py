@@ -19,7 +19,9 @@ from tests.support.needs import demand
 from tests.support.shapes import mismatches
 
 RECORDER = """#!/bin/sh
+test "$1" != --version || exec echo "polity $RELEASE"
 cat >/dev/null
+env -0 >>"$0.env"
 printf '%s\\0' "$#" "$@" >>"$0.calls"
 test -z "${POLITY_NAMESPACE-}" && test "$3" != --role=broken
 """
@@ -137,11 +139,11 @@ def node(tmp_path):
         yield made
 
 
-def run(text, recorder, shell="/bin/sh"):
+def run(text, recorder, shell="/bin/sh", release="0.12.0"):
     """Pipe a script into a shell. Returns the result, and the arguments of each call of polity."""
     record = recorder.with_suffix(".calls")
     record.write_bytes(b"")
-    env = {"PATH": f"{recorder.parent}:/usr/bin:/bin", "POLITY_NAMESPACE": "another"}
+    env = {"PATH": f"{recorder.parent}:/usr/bin:/bin", "POLITY_NAMESPACE": "another", "RELEASE": release}
     done = subprocess.run([shell], input=text, env=env, cwd=recorder.parent, capture_output=True)
     words = [os.fsdecode(word) for word in record.read_bytes().split(b"\0")[:-1]]
     calls = []
@@ -163,7 +165,7 @@ def test_an_export_changes_nothing_locally_and_gives_a_new_node_the_same_units(
             node.add(*line)
         units = node.units()
         compared = node.options()
-        done, calls = run(node.polity("export")[1], recorder)
+        done, calls = run(node.polity("export")[1], recorder, release="0.11.0")  # has the values in its calls
         assert (done.returncode, done.stderr, len(calls)) == (0, b"", len(lines))
         assert [node.add(*call) for call in calls] == [[]] * len(lines)
         node.wipe()
@@ -171,6 +173,22 @@ def test_an_export_changes_nothing_locally_and_gives_a_new_node_the_same_units(
             node.add(*call)
         assert node.units() == units
         assert node.options() == compared
+
+
+@pytest.mark.parametrize("shell", SHELLS)
+def test_the_values_of_a_job_reach_a_new_node_outside_the_command_line(node, recorder, shell, monkeypatch):
+    env = ["--env=A=first", f"--env=A=s3cret{''.join(TRAPS)}", "--env=B=", "--env=SHELL=/bin/bash"]
+    node.add("job", "add", "dump", "--at=@daily", *env, "--shell=true")
+    units = node.units()
+    (environment := recorder.with_suffix(".env")).write_bytes(b"")
+    done, (call,) = run(node.polity("export")[1], recorder, shell)
+    assert (done.returncode, done.stderr, "s3cret" in " ".join(call)) == (0, b"", False)
+    node.wipe()
+    for assignment in os.fsdecode(environment.read_bytes()).split("\0"):
+        if assignment.startswith("POLITY_"):
+            monkeypatch.setenv(*assignment.split("=", 1))
+    node.add(*call)
+    assert node.units() == units
 
 
 def test_the_generated_commands_include_every_option():
@@ -215,6 +233,12 @@ def test_shellcheck_accepts_the_script():
     demand(None if shutil.which("shellcheck") else "there is no shellcheck")
     text = script(lines_for("a b", "\x1b"), ["a note"])
     subprocess.run(["shellcheck", "--severity=warning", "-"], input=text, text=True, check=True)
+
+
+def test_the_settings_of_the_token_are_not_listed_for_copying(node, tmp_path, monkeypatch):
+    (config := tmp_path / "polity.toml").write_text('rpc_user = "root"\nrpc_auth_file = "rpc-token"\n')
+    monkeypatch.setenv("POLITY_CONFIG", str(config))
+    assert str(config) not in node.polity("export")[2]
 
 
 def test_settings_that_are_not_exported_are_listed_without_their_values(node, tmp_path, monkeypatch):

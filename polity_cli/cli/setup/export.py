@@ -42,7 +42,7 @@ def export(as_json: bool) -> int:
         text = script(commands, notes)
         if not as_json:
             _say_notes(notes, has_commands=bool(commands))
-        if sys.stdout is not None and any(command.has_secrets for command in commands):
+        if sys.stdout is not None and any(command.variables for command in commands):
             _make_output_private()
         if sys.stdout is not None:  # the script must contain the same bytes as the units
             sys.stdout.reconfigure(encoding=sys.getfilesystemencoding())  # type: ignore[union-attr]

@@ -12,6 +12,8 @@ FILES = "/etc/environment", "/etc/default/locale"
 
 Unlike cron, polity ignores pam_env.conf.
 """
+VALUE_PREFIX = "POLITY_ENV_"
+"""Starts the variables in which the script of `polity export` passes values, to keep them out of `ps`."""
 _MAX_FILE_BYTES = 1 << 17
 """The kernel starts no program with a longer variable."""
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
@@ -62,19 +64,22 @@ def assignments_in(path: str) -> list[str]:
 
 
 def with_stored_values(env: Iterable[str], stored: Mapping[str, str]) -> tuple[str, ...]:
-    """Give each --env NAME without a value the one that the job already has. Raises BadInput."""
-    assignments = []
+    """Return one assignment for each name. Raises BadInput.
+
+    An --env NAME without a value gets the one from the exported script, or else the job's current one.
+    """
+    assignments = {}
     for variable in env:
         if "=" in variable:
-            assignments.append(variable)
-        elif variable in stored:
-            assignments.append(f"{variable}={stored[variable]}")
+            assignments[variable.partition("=")[0]] = variable
+        elif (value := os.environ.get(VALUE_PREFIX + variable, stored.get(variable))) is not None:
+            assignments[variable] = f"{variable}={value}"
         else:
             raise BadInput(
                 f"--env {variable} has no value, and the job has none that can be read on this node",
                 hint="write NAME=VALUE, or use --env-file. To keep the value of an existing job, use sudo",
             )
-    return tuple(assignments)
+    return tuple(assignments.values())
 
 
 def system_variables(inherited: Container[str]) -> dict[str, str]:

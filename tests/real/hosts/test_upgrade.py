@@ -110,7 +110,7 @@ def check_upgrade(site, python, upgrade):
             host.do(upgrade, timeout_s=INSTALLS_S)
             assert host.do("polity --version") == f"polity {__version__}\n"
             assert "s3cret" not in host.do("systemctl cat polity-job@batch polity-job-manual@batch")
-            assert "--env WORD=s3cret" in host.do("polity export")
+            assert "POLITY_ENV_WORD=s3cret" in host.do("polity export")
             db3.do(f"polity elect after-{host.name} --timeout 60")
             connection.sendall(b"?")
             assert connection.recv(1) == b"?"

@@ -61,7 +61,7 @@ def test_add_neither_prints_the_values_nor_stores_them_in_public(node):
     for option in ("--dry-run", "--json"):
         assert "s3cret" not in repr(node.polity(*words[:3], "--dry-run", option, *words[3:]))
     node.add(*words)
-    assert UNITS.definition().env == ENV
+    assert UNITS.definition().env == ENV[1:]
     assert public_files_with("s3cret", node) == []
     assert public_files_with(reported()[-1].split("=")[1][:8], node) == [], "a hash allows guessing"
     assert node.add(*words) == []
