@@ -15,7 +15,7 @@
     longest_migration_s: 300
     # Set these in the inventory, for all hosts or for some. Without a variable, its task is skipped.
     #   polity_services: [[nginx, --lease, "3"]]                 arguments of `polity service add`
-    #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   arguments of `polity job add`
+    #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   arguments of `polity job add`; for a password, --env-file
     #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
     #   polity_adopt_on: db2                                     the copy to keep if a service runs on several hosts
   tasks:
@@ -237,6 +237,7 @@
       ansible.builtin.command:
         argv: "{{ ['polity', 'job', 'add'] + options + item }}"
       loop: "{{ polity_jobs | default([], true) }}"
+      loop_control: { label: "{{ item | first }}" } # the other arguments may include the values of --env
       check_mode: false
       register: job
       changed_when: job.rc == 0 and (job.stdout | from_json).has_changes

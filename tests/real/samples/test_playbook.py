@@ -24,7 +24,7 @@ _LIMIT_S = 200
 pytestmark = [pytest.mark.release, pytest.mark.timeout(3 * _LIMIT_S)]  # up to three plays, with `first`
 WORK = {
     "polity_services": [["web"]],
-    "polity_jobs": [["backup", "--at", "0 3 * * *", "true"]],
+    "polity_jobs": [["backup", "--at", "0 3 * * *", "--env", "WORD=secret-path", "true"]],
     "polity_notify_url": "http://127.0.0.1:8099/secret-path",
 }
 MIGRATION = """#!/bin/sh
