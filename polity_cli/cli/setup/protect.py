@@ -11,6 +11,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option, seconds_option
 from polity_cli.errors import PolityError, StillWorking, Unfit
+from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 from polity_cli.setup import protection, services
 from polity_cli.setup.admission import current_keys
@@ -65,7 +66,9 @@ def protect(no_drain: bool, dry_run: bool, timeout: float, as_json: bool) -> int
         drop_in = protection.missing_drop_in(machine, changes)
         paths = [*drop_in, *(file.path for file in changes.files)]
         units = units_to_restart(machine, node) if needs_restart else []
-        programs = list(other_clients(machine.settings.rpc_addr, units)) if needs_restart else []
+        # A job's next run reads the token, and a restart would only interrupt the current one.
+        jobs = [unit for job in JobUnits.all() for unit in (job.service, job.manual)]
+        programs = list(other_clients(machine.settings.rpc_addr, [*units, *jobs])) if needs_restart else []
         data = {"node": node.name, "files": paths, "restarted": units, "programs": programs}
         if dry_run:
             lines = [f"would drain {node.name}"] if needs_restart and not no_drain else []

@@ -187,8 +187,11 @@ def test_the_only_voter_is_protected_without_a_drain(site_of, mode):
     if mode == "--agent":
         host.install(*WEB)
         host.do("polity service add web")
+        host.do("polity job add long --at @yearly --shell 'touch /run/started; sleep 600'")
+        host.do("systemctl start --no-block polity-job-manual@long")
+        wait_for(lambda: host.run("ls /run/started").returncode == 0, 60, "the job to start")
     hint = re.search("`(polity protect .*?)`", refusal(host, "polity protect", 3))[1]
-    host.do(hint, timeout_s=200)
+    assert "polity-job" not in host.do(hint, timeout_s=200)
     assert_closed(host)
     host.do("polity elect a")
     if mode == "--agent":
