@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import Busy, Drained, LostElection, SerfTimeout, StillWorking, Unfit
 from polity_cli.library.hold import Hold
 from polity_cli.roles.run.spec import BlockSpec, Bounds, RunSpec
@@ -49,7 +50,7 @@ def _exclusively(settings: Settings) -> Iterator[None]:
         except (Busy, LostElection):
             raise StillWorking(
                 "this command changed nothing, because another `polity rotate-key` is running",
-                hint=f"one run changes the key on all nodes. `polity who {_LOCK}` shows where it runs",
+                hint=f"one run is enough for all nodes. `polity who {shell_word(_LOCK)}` shows its node",
             ) from None
         except Drained as error:
             error.hint = "the key was not changed. Run this command on another node"
