@@ -59,7 +59,7 @@ def remove(unit: str, keep_running: bool, force: bool, dry_run: bool, as_json: b
 
     UNIT is the role name or any resource of the service; the whole group is removed. While another node has
     the service, or does not answer, its units cannot start on this node. Repeat the command to free them once
-    no node has it. Without a quorum they are freed at once, and the command lists what to disable.
+    no node has it. A first removal without a quorum frees them at once, and lists what to disable.
 
     If all other nodes confirm that they do not have the service, its role is also retired, as with `polity
     forget`.

@@ -92,9 +92,12 @@ def test_a_renamed_or_silent_service_keeps_the_guards_and_an_emergency_frees_the
     db1.do("systemctl stop polity")
     assert "db1 did not answer" in db2.do("polity service remove web")
     db1.do("systemctl start polity")
+    assert "cannot start on this node" in db3.do("systemctl stop serf; polity service remove web")
+    db3.do("systemctl start serf polity")
     assert (answer(db3, "service remove web --force")["guarded"], drop_ins(db3)) == (False, [])
 
     db2.do("polity service add web --role shop")
+    wait_for(lambda: not db3.run("polity voters --ready").returncode, 60, "db3 to return")
     site.cut(db2)
     said = db2.do("polity service remove shop", timeout_s=120)
     site.heal(db2)

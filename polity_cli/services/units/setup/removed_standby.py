@@ -135,13 +135,14 @@ def ask_other_nodes(command: SupervisorCommand, *, is_repeated: bool = False) ->
     """Find out whether the units of a removed service can be freed.
 
     If the removal `is_repeated`, the role may have been renamed since, so any role with these units counts.
+    It is no emergency either, so a playbook that repeats it during an outage must not free the units.
     """
     try:
         with session_for(command) as session:
             return OtherNodes(_why_guarded(session, command.definition(default_role=""), is_repeated))
-    except (NoQuorum, NotFounded, SerfError):
-        return OtherNodes(lacks_quorum=True)
     except PolityError as error:
+        if isinstance(error, NoQuorum | NotFounded | SerfError) and not is_repeated:
+            return OtherNodes(lacks_quorum=True)
         return OtherNodes(f"polity cannot ask the other nodes: {error}")
 
 
