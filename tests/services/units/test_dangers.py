@@ -59,6 +59,25 @@ def test_a_disk_that_a_unit_needs_must_be_listed_or_local(node, monkeypatch, mou
     assert subjects(GROUP) == subjects(ALONE._replace(local=("srv.mount",))) == []
 
 
+@pytest.mark.parametrize(("stop", "expected"), [("/bin/umount /srv", ["disk.service"]), ("nft flush", [])])
+def test_a_service_that_mounts_a_disk_counts_as_that_disk(node, stop, expected):
+    disk = {"Type": "oneshot", "RemainAfterExit": "yes", "ExecStop": command(stop)}
+    node.properties = {"db.service": {"Requires": "disk.service"}, "disk.service": disk}
+    assert subjects(ALONE) == expected
+    assert subjects(GROUP._replace(units=("disk.service", "db.service"))) == []
+    assert subjects(ALONE._replace(local=("disk.service",))) == []
+
+
+@pytest.mark.parametrize(("needed", "count"), [("srv.mount", 1), ("db.service", 0)])
+def test_a_unit_must_not_require_the_mount_of_another_role(node, needed, count):
+    node.add("service", "add", "srv.mount", "db", "--fence=manual")
+    node.properties = {"db.service": {"Requires": "srv.mount"}, "shop.service": {"Requires": needed}}
+    shop = Definition("shop", ("shop.service",))
+    assert subjects(shop) == ["shop.service without srv.mount"] * count
+    assert subjects(shop._replace(local=("srv.mount",))) == []
+    assert subjects(GROUP._replace(units=(*GROUP.units, "shop.service"))) == []
+
+
 def test_a_layer_below_a_disk_must_be_listed_or_local(node, monkeypatch):
     monkeypatch.setattr(disks, "layers_below", lambda device: [disks.Layer(disks.LVM, "data")])
     node.properties = {"group.service": {"ExecStop": command("vgchange -an data")}}

@@ -50,6 +50,7 @@ def dangers_of(
     }
     definition = definition._replace(units=tuple(loaded))
     yield from _unlisted_disks(definition, loaded, options)
+    yield from _mounts_of_other_roles(definition, loaded)
     yield from _unlisted_layers(definition, loaded)
     yield from _unfenced_mirrors(definition)
     yield from _pauses(definition)
@@ -69,6 +70,17 @@ def _unlisted_disks(
             f"{resource} needs {name}, which stays mounted when the role moves. If the nodes share that "
             "disk, this can destroy it",
             f"for a shared disk, {remedy}. If each node has its own, {_confirm(name)}",
+        )
+
+
+def _mounts_of_other_roles(definition: Definition, states: Mapping[str, State]) -> Iterator[Danger]:
+    for unit, mount, role in neighbours.mounts_of_other_roles(definition, states):
+        yield Danger(
+            f"{unit} without {mount}",
+            f"{unit} needs {mount}, which belongs to the role {role}. If the two roles run on different "
+            f"nodes, {unit} writes its data into the empty mount point",
+            f"list {unit} in the `polity service add` of {role} instead. If it works without that disk, "
+            f"{_confirm(mount)}",
         )
 
 

@@ -1,5 +1,6 @@
 """Finds the dependencies and dependents of a managed service that would not move with it."""
 
+import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -70,7 +71,7 @@ def _moving_units(states: Mapping[str, State]) -> dict[str, State]:
 def unlisted_disks(definition: Definition, states: Mapping[str, State]) -> Iterator[tuple[str, str]]:
     """Yield each mount that two nodes would damage and that does not move, with the unit that needs it.
 
-    Raises Unfit.
+    A oneshot service that unmounts something when it stops counts as a mount. Raises Unfit.
     """
     for name, state, resource in _reachable_units(_moving_units(states), _NEEDS):
         if name not in definition.local and _is_unmanaged_disk(name, state, definition):
@@ -78,14 +79,34 @@ def unlisted_disks(definition: Definition, states: Mapping[str, State]) -> Itera
 
 
 def _is_unmanaged_disk(name: str, state: State, definition: Definition) -> bool:
-    if not is_mount(name) or state["Type"] in _CLUSTER_FILE_SYSTEMS:
-        return False
-    if set(services_with(name)) - set(services_with(*definition.units)):  # another role guards it
+    if not is_mount(name):
+        unmounts = re.search(r"\bumount\b", state["ExecStop"] + state["ExecStopPost"])
+        return bool(unmounts) and _leaves_state(name, state) and not _other_role_of(name, definition)
+    if state["Type"] in _CLUSTER_FILE_SYSTEMS or _other_role_of(name, definition):
         return False
     try:
         return Mount.of(name).has_disk or bool(disks.pools_below(name))
     except Unfit:  # it was mounted by hand, and has no files
         return state["What"].startswith("/dev/")
+
+
+def mounts_of_other_roles(
+    definition: Definition, states: Mapping[str, State]
+) -> Iterator[tuple[str, str, str]]:
+    """Yield each unit that itself needs a mount of another role, with that mount and role.
+
+    systemd skips the mount on a standby of that role, and starts the unit all the same.
+    """
+    for unit, state in states.items():
+        for name in filter(is_mount, _related(state, ["Requires", "Wants"])):
+            if name not in definition.local and (role := _other_role_of(name, definition)):
+                yield unit, name, role
+
+
+def _other_role_of(unit: str, definition: Definition) -> str:
+    """Return the role of another service on this node that has the unit, or ""."""
+    others = set(services_with(unit)) - set(services_with(*definition.units))
+    return others.pop().definition().role if others else ""
 
 
 def how_to_list_mount(name: str, definition: Definition, options: Sequence[str]) -> str:
@@ -98,9 +119,9 @@ def _advice_on_dependencies(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
     for name, state, resource in _reachable_units(moving, _NEEDS):
-        if name in definition.local or _is_unmanaged_disk(
-            name, state, definition
-        ):  # `dangers.py` reports a disk
+        if name in definition.local or _other_role_of(name, definition):
+            continue
+        if _is_unmanaged_disk(name, state, definition):  # `dangers.py` reports it
             continue
         if is_mount(name):
             yield Advice(
