@@ -121,11 +121,12 @@ def check_units(definition: Definition, services: Mapping[str, Mapping[str, Work
     for role, works in services.items():
         members = {member for work in works.values() for member in work.members}
         if shared := [unit for unit in definition.services if unit in members]:
+            nodes = [node for node, work in works.items() if set(shared).intersection(work.members)]
             raise BadInput(
-                f"the role {role} on {', '.join(works)} already has {', '.join(shared)}. Under the second "
+                f"the role {role} on {', '.join(nodes)} already has {', '.join(shared)}. Under the second "
                 f"role {definition.role}, it would run on two nodes",
                 hint="if this is the same service, run the command that `polity export` shows on "
-                f"{next(iter(works))}. If it is a separate one, add "
+                f"{nodes[0]}. If it is a separate one, add "
                 f"{shell_option('--role', definition.role)}",
             )
 
