@@ -2,10 +2,15 @@
 
 A cost is the CPU time of the caller and of all three agents, and the traffic on loopback. It includes what
 the agents do meanwhile, so each case counts its cheapest round, and the case `idle` shows that background.
+
+Some commands are not measured. These need systemd: `init`, `join`, `upgrade`, `protect`, and most of `job` and
+`service`. These read no roles: `demo`, `guard`, `rotate-key` and `serf-config`. These change the voters, and so
+copy every role: `leave`, `dissolve` and most of `voters`.
 """
 
 import resource
 import sys
+import threading
 import time
 import urllib.error
 import urllib.request
@@ -21,6 +26,7 @@ from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import DevCluster
 from polity_cli.roles.watch.sink_state import SinkState
 from polity_cli.roles.watch.state_file import StateFile, WatchState
+from polity_cli.system.clock import Deadline
 from tests.bench.nodes import LIMIT_S, processor_s, wait
 from tests.support.history import old_name, repeat_role
 from tests.support.http_nodes import PORT, host_of, url_of
@@ -36,6 +42,7 @@ _SAMPLE = "sample"
 _IDLE_S = 15
 """One poll of a watcher."""
 _STATUS_CACHE_S = 10
+_CACHED = "GET /status", "GET /metrics"
 _NOISE = 0.01, 20_000
 """Less CPU time or traffic than this counts as this much, because the background varies as much."""
 _LISTS_ALL_ROLES = "roles", "roles --cached", "Polity.roles", "Polity.watch of all"
@@ -61,6 +68,11 @@ _COMMANDS = {
     "doctor": ("doctor",),
     "members": ("members",),
     "voters": ("voters",),
+    "voters sync": ("voters sync",),
+    "found": ("found",),
+    "succeed": ("succeed",),
+    "notify test": ("notify test",),
+    "export": ("export",),
     "job list": ("job list",),
     "service list": ("service list",),
     "drain, undrain": ("drain n3", "undrain n3"),
@@ -71,13 +83,20 @@ _COMMANDS = {
     "roles": ("roles",),
     "roles --cached": ("roles --cached",),
 }
-_MAY_FAIL = "doctor", "pin", "unpin", "clear"
-"""These have something to complain about in a cluster without systemd and managed services."""
+_MAY_FAIL = "doctor", "pin", "unpin", "clear", "notify", "succeed", "export"
+"""These have something to complain about in a cluster without systemd, managed services or some tables."""
 
 
 def _hold(polity, name):
     with polity.hold(name):
         pass
+
+
+def _stand_by(polity, name):
+    is_started = threading.Event()
+    with polity.standby(name, start=is_started.set, stop=lambda: None):
+        assert is_started.wait(LIMIT_S)
+    polity.forget(name)
 
 
 def _watch(polity, *roles):
@@ -88,6 +107,7 @@ def _watch(polity, *roles):
 _CALLS = {
     "Polity.hold": _hold,
     "Polity.hold of a Cyrillic name": lambda polity, name: _hold(polity, f"счёт-{name}"),
+    "Polity.standby": _stand_by,
     "Polity.run_election, run_recall_election, forget": lambda polity, name: (
         polity.run_election(name).result(),
         polity.run_recall_election(name).result(),
@@ -105,7 +125,7 @@ _CALLS = {
     "Polity.watch of all": lambda polity, _: _watch(polity),
     "Polity.roles": lambda polity, _: polity.roles(),
 }
-_PATHS = "", "health", "ready", "role/primary", "role/{}", "node-metrics", "status", "metrics"
+_PATHS = "", "health", "ready", "role/primary", "role/{}", "node-metrics", "metrics"
 
 
 class Cost(NamedTuple):
@@ -127,8 +147,7 @@ def measure_history(report, sizes, setups, patterns, rounds):
         for size in sorted(sizes):
             for setup in setups:
                 bench.restart(size, setup)
-                for name, case in cases.items():
-                    cost = bench.measure(name, case, 1 if name in ("idle", *_LISTS_ALL_ROLES) else rounds)
+                for name, cost in bench.measure(cases, rounds).items():
                     costs.setdefault((setup, name), []).append(cost)
                     print(f"  {size} names, [{setup}] {name}: {cost}", file=sys.stderr, flush=True)
     for (setup, name), by_size in costs.items():
@@ -147,6 +166,7 @@ class _Bench:
         self._numbers = count(1)
         self._size = 0
         self._polity = None
+        self._cache_expiry = Deadline(_STATUS_CACHE_S)
         self._run(
             "found --expect 3 --min-votes 2 --wait", "elect primary", "run backup --slot-id {number} -- true"
         )
@@ -154,8 +174,11 @@ class _Bench:
         time.sleep(2)  # the voters note that its lease has ended
 
     def cases(self):
+        yield "GET /status", lambda: self._get("status")  # its cache expires while the commands run
         for name, lines in _COMMANDS.items():
             yield name, lambda lines=lines: self._run(*lines)
+        yield "watch", self._first_change
+        yield "Polity.connect", lambda: self._connect().close()
         for name, call in _CALLS.items():
             yield name, lambda call=call: call(self._polity, f"new-{next(self._numbers)}")
         for path in _PATHS:
@@ -176,8 +199,11 @@ class _Bench:
         for node in self._nodes:
             node.start_voter()
         wait(lambda: self._node.polity("voters", "--ready").returncode == 0, "the voters")
-        self._polity = Polity.connect(self._node.rpc_addr, state_dir=str(self._node.state_dir), vote=False)
+        self._polity = self._connect()
         self._wait_until_idle()
+
+    def _connect(self):
+        return Polity.connect(self._node.rpc_addr, state_dir=str(self._node.state_dir), vote=False)
 
     def _wait_until_idle(self):
         """Wait until the agents have connected to each other, and the watcher has listed all roles."""
@@ -190,15 +216,24 @@ class _Bench:
         time.sleep(3)
         wait(is_idle, "the agents to become idle")
 
-    def measure(self, name, case, rounds):
-        costs = []
+    def measure(self, cases, rounds):
+        """Return each case's lowest cost. The cases take turns, so one busy moment spoils only one round."""
+        costs = {}
         for _ in range(rounds):
-            if name in ("GET /status", "GET /metrics"):
-                time.sleep(_STATUS_CACHE_S)
-            before = self._used()
-            case()
-            costs.append([after - start for start, after in zip(before, self._used(), strict=True)])
-        return Cost(*map(min, zip(*costs, strict=True)))
+            for name, case in cases.items():
+                if name not in costs or name not in ("idle", *_LISTS_ALL_ROLES):
+                    costs.setdefault(name, []).append(self._cost_of(name, case))
+        return {name: Cost(*map(min, zip(*each, strict=True))) for name, each in costs.items()}
+
+    def _cost_of(self, name, case):
+        if name in _CACHED:
+            time.sleep(self._cache_expiry.left_s())
+        before = self._used()
+        case()
+        cost = [after - start for start, after in zip(before, self._used(), strict=True)]
+        if name in _CACHED:
+            self._cache_expiry = Deadline(_STATUS_CACHE_S)
+        return cost
 
     def _configuration(self, node, setup):
         text = f'[http]\nlisten = "{host_of(node)}:{PORT}"\n'
@@ -228,6 +263,10 @@ class _Bench:
                 done.stdout[-500:],
                 done.stderr,
             )
+
+    def _first_change(self):
+        with self._node.popen("watch", "primary") as watcher:
+            assert watcher.stdout.readline()
 
     def _get(self, path):
         url = url_of(self._node) + path.format(f"new-{next(self._numbers)}")
