@@ -3,9 +3,9 @@
 A cost is the CPU time of the caller and of all three agents, and the traffic on loopback. It includes what
 the agents do meanwhile, so each case counts its cheapest round, and the case `idle` shows that background.
 
-Some commands are not measured. These need systemd: `init`, `join`, `upgrade`, `protect`, and most of `job` and
-`service`. These read no roles: `demo`, `guard`, `rotate-key` and `serf-config`. These change the voters, and so
-copy every role: `leave`, `dissolve` and most of `voters`.
+Some commands are not measured. These need systemd: `init`, `join`, `upgrade`, `protect`, and most of `job`
+and `service`. These read no roles: `demo`, `guard`, `rotate-key` and `serf-config`. These change the voters,
+and so read every role: `leave`, `dissolve` and most of `voters`.
 """
 
 import resource
