@@ -14,6 +14,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.installed import is_for_cluster
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.drain_marks import drained_in, mark_of
+from polity_cli.core.operations.active_roles import read_active
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.doctor.stop_order import service_of
 from polity_cli.errors import NotFounded
@@ -75,7 +76,7 @@ class TemporaryDrain:
     def begin(self, settings: Settings, deadline: Deadline) -> Drain:
         """Return the completed drain. Raises PolityError."""
         with open_session(settings) as session:
-            is_drained = session.node in drained_in(session.holders(deadline=operation_deadline()))
+            is_drained = session.node in drained_in(read_active(session, operation_deadline()))
         drain = Drain(None, "" if is_drained else _REASON, force=False)  # "" keeps the earlier reason
         drain.run(RetryLoop(partial(open_session, settings), deadline, self._stop, self._report))
         return drain
@@ -89,7 +90,7 @@ class TemporaryDrain:
             retry_loop.until(self._undrain)
 
     def _undrain(self, session: Session) -> None:
-        mark = drained_in(session.holders(deadline=operation_deadline())).get(session.node)
+        mark = drained_in(read_active(session, operation_deadline())).get(session.node)
         if mark is None:
             return
         log = session.tenures(mark_of(session.node), current=mark, limit=1, deadline=operation_deadline())
