@@ -32,18 +32,20 @@ def _select(ledger: Ledger, also: Iterable[str]) -> list[str]:
 
 
 def _owners(ledger: Ledger, names: Collection[str]) -> set[str]:
-    """Return the roles to which the use records and work locks among `names` belong.
+    """Return the roles to which the work locks among `names` belong, and the use records that are in force.
 
     Their names may have only a hash of the role, so finding a vacant role takes a pass over all names. The
     result is kept for the epoch, even if there is no such role: a client notices a role that no voter lists.
     """
-    keys = {uses.stem_in(name) for name in names if name.startswith(uses.PREFIX)}
-    keys.update(filter(work_locks.is_lock, names))
+    records = ledger.registers_of([name for name in names if name.startswith(uses.PREFIX)])
+    locks = set(filter(work_locks.is_lock_of_seat, names))
+    keys = locks | {uses.stem_in(name) for name, record in records.items() if uses.is_in_force(record.tenure)}
     epoch = ledger.me()[:3]
     known = ledger.owners[1] if ledger.owners[0] == epoch else {}
     owners = {key: known.get(key) for key in keys}
     if None in owners.values():
-        owners |= _find_owners(keys, names)
+        seats = (lock.removeprefix(work_locks.PREFIX) for lock in locks)
+        owners |= _find_owners(keys, {role for name in (*names, *seats) for role in possible_roles(name)})
     if any(owner is None and key not in known for key, owner in owners.items()):
         owners |= _find_owners(keys, ledger.roles(limit=-1))
     ledger.owners = epoch, owners

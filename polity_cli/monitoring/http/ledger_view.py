@@ -60,6 +60,7 @@ class LedgerView:
         self._is_outdated = False
         self._next_reload: Future[None] = shared_future()
         self._unsaved: Mapping[str, TenureReading] | None = None
+        self._owners = Ledger.owners
 
     def reload(self) -> Future[None]:
         """Schedule a reload of the ledger, and return a future that completes when it is done."""
@@ -80,7 +81,7 @@ class LedgerView:
         """Read the ledger for the first time, and return the claims of the roles that `node` holds."""
         held = None
         with suppress(LedgerError):
-            if contents := await self._disk.run(_call_with_ledger, path, node, _contents):
+            if contents := await self._disk.run(_call_with_ledger, path, node, self._read):
                 self._update_cache(contents)
                 held = await self._disk.run(_call_with_ledger, path, node, _held_claims, node)
         self.node = node
@@ -102,10 +103,17 @@ class LedgerView:
     async def _synchronize(self, path: str) -> None:
         reloaded, self._next_reload, self._is_outdated = self._next_reload, shared_future(), False
         try:
-            if contents := await self._disk.run(_call_with_ledger, path, self.node, _contents):
+            if contents := await self._disk.run(_call_with_ledger, path, self.node, self._read):
                 self._update_cache(contents)
         finally:
             reloaded.set_result(None)
+
+    def _read(self, ledger: Ledger) -> _Contents:
+        ledger.owners = self._owners  # each read opens the ledger again, and filling this cache is slow
+        is_large = len(ledger.roles(limit=_MAX_NAMES + 1)) > _MAX_NAMES
+        roles = current_roles(ledger) if is_large else known_roles(ledger)
+        self._owners = ledger.owners
+        return _Contents(entered_record(ledger), is_large, roles, ledger.irregular_roles())
 
     def _update_cache(self, contents: _Contents) -> None:
         self.voter_list = contents.voter_list
@@ -121,12 +129,6 @@ def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: o
         return None
     with closing(ledger):
         return function(ledger, *args)
-
-
-def _contents(ledger: Ledger) -> _Contents:
-    is_large = len(ledger.roles(limit=_MAX_NAMES + 1)) > _MAX_NAMES
-    roles = current_roles(ledger) if is_large else known_roles(ledger)
-    return _Contents(entered_record(ledger), is_large, roles, ledger.irregular_roles())
 
 
 def _held_claims(ledger: Ledger, node: str) -> dict[str, bytes]:

@@ -3,6 +3,7 @@
 The cost is counted in the bytes of all replies, and in the steps of SQLite's virtual machine.
 """
 
+import asyncio
 import sqlite3
 import unicodedata
 from contextlib import closing, contextmanager
@@ -21,7 +22,7 @@ from polity_cli.core.operations import drains, own_voter, seats, uses
 from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.voter import handler, indexes
 from polity_cli.core.voter.connection import LedgerConnection
-from polity_cli.core.voter.ledger import Ledger
+from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.core.wire import codec
 from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.monitoring.status.status import Status
@@ -137,6 +138,48 @@ def test_ten_times_the_old_locks_cost_no_more(cluster, monkeypatch, case):
     assert many["steps"] <= 1.2 * few["steps"]
 
 
+def count_passes_over_all_names(monkeypatch):
+    passes, roles = [], Ledger.roles
+
+    def counted_roles(ledger, after="", limit=1000):
+        passes.extend([ledger] * (limit < 0))
+        return roles(ledger, after, limit)
+
+    monkeypatch.setattr(Ledger, "roles", counted_roles)
+    return passes
+
+
+@pytest.mark.parametrize(
+    "registers",
+    [
+        {RoleUse(Kind.SERVICE).name("web"): VACANT._replace(slot="2")},
+        {RoleUse(Kind.SERVICE).name("web"): VACANT._replace(slot="1"), lock_of("web"): RECALLED},
+        {RoleUse(Kind.SERVICE, 2).name("web"): VACANT._replace(slot="1"), lock_of("web#2"): RECALLED},
+        {"polity:work: mirror r0": HELD},
+    ],
+    ids=["a retired service", "a stopped managed service", "a stopped seat", "a DRBD record"],
+)
+def test_a_new_process_does_not_search_the_old_locks_for_a_role(cluster, monkeypatch, registers):
+    for role, tenure in {"web": RECALLED, **registers}.items():
+        decide(cluster, role, tenure)
+    passes = count_passes_over_all_names(monkeypatch)
+    roles = local.current_roles(cluster.ledger("n1"))
+    assert not passes
+    assert ("web" in roles) == (len(registers) > 1)
+
+
+def test_http_checks_search_the_old_locks_for_a_vacant_service_only_once(cluster, monkeypatch):
+    monkeypatch.setattr("polity_cli.monitoring.http.ledger_view._MAX_NAMES", 150)
+    decide(cluster, "web", RECALLED)
+    decide(cluster, RoleUse(Kind.SERVICE).name("web"), VACANT._replace(slot="1"))
+    _, view = quorum_of(cluster, "n1", monkeypatch)
+    passes = count_passes_over_all_names(monkeypatch)
+    del cluster.ledger("n1").owners  # each reload opens the ledger again
+    asyncio.run(view._synchronize(ledger_path(cluster.folder, "polity", "n1")))
+    assert "web" in view.names
+    assert not passes
+
+
 def as_in_the_last_release(cluster, monkeypatch, nodes):
     """Make these voters treat the first character of every request as part of a name."""
     old = [cluster.ledger(node) for node in nodes]
@@ -190,6 +233,26 @@ def test_the_status_has_all_work_however_long_ago_it_changed(mixed, message_byte
     assert [role.role for role in view.work.held] == [long_name]
     assert {"web#2", "база"} <= {row["role"] for row in view.data["roles"]}
     assert len(view.work.vacant) == RECENT_ROLES + 1
+
+
+def test_the_status_has_vacant_work_among_100_000_names(cluster):
+    for role, tenure in {
+        "web": RECALLED,
+        RoleUse(Kind.SERVICE).name("web"): VACANT._replace(slot="1"),
+        "report": RECALLED,
+        RoleUse(Kind.JOB).name("report"): VACANT._replace(slot="1"),
+        "backup": VACANT.filled_by("n1", b"claim--1", slot="7").emptied(b"\xa7ex\x01laim"),
+        "migration": VACANT.filled_by(PAUSED, b"claim--1"),
+    }.items():
+        decide(cluster, role, tenure)
+    cluster.kill("n3")
+    add_old_locks(cluster, range(200, 100_000), ["n1", "n2"])
+
+    work = Status(cluster.settings("n1"), is_once=True).read().work
+    assert {("web", "down"), ("backup", "failed")} <= {(it.role, it.kind) for it in work.problems}
+    assert [job.role for job in work.jobs] == ["backup", "report"]
+    assert [pause.name for pause in work.paused] == ["migration"]
+    assert len(work.vacant) == RECENT_ROLES
 
 
 def test_the_status_has_the_locks_that_were_used_last(mixed):
