@@ -7,7 +7,7 @@ tenures.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from polity_cli.core.consensus import horizon, log_copy
+from polity_cli.core.consensus import drain_marks, horizon, log_copy, work_locks
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.ballot import FAST, Ballot
 from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
@@ -47,7 +47,9 @@ AND NOT EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.ter
 AND EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.holder IS NOT NULL)
 """
 _SELECT_RECENT = f"""
-SELECT role FROM register WHERE {indexes.IS_VACANT_LOCK} ORDER BY accepted_round DESC, role DESC LIMIT ?
+SELECT role FROM register WHERE {indexes.IS_VACANT_LOCK}
+AND role NOT GLOB '{drain_marks.PREFIX}*' AND role NOT GLOB '{work_locks.PREFIX}*'
+ORDER BY accepted_round DESC, role DESC LIMIT ?
 """
 _HAS_BATCH = f"""
 SELECT 1 FROM register WHERE accepted_round >= ? AND accepted_round < ? AND accepted_kind != {FAST}
@@ -217,7 +219,7 @@ def busy(db: LedgerDb) -> set[str]:
 
 
 def recently_vacated(db: LedgerDb, limit: int) -> list[str]:
-    """Return the vacant roles without a slot that were last written, the newest first."""
+    """Return the vacant roles without a slot that were last written, the newest first. None is internal."""
     return [role for (role,) in db.execute(_SELECT_RECENT, (limit,), (str,)) if role != VOTER_LIST]
 
 

@@ -15,6 +15,7 @@ from polity_cli.core.client import local
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus import names
 from polity_cli.core.consensus.active_roles import RECENT_ROLES
+from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.tenure import PAUSED, VACANT
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
@@ -260,6 +261,13 @@ def test_the_status_has_the_locks_that_were_used_last(mixed):
     decide(mixed, "a-later", RECALLED, at=LATER + 1)
     vacant = Status(mixed.settings("n2"), is_once=True).read().work.vacant
     assert ("a-later" in vacant, "earlier" in vacant) == (True, False)
+
+
+def test_undrained_nodes_do_not_push_vacant_roles_out_of_the_status(cluster):
+    for name in (mark_of("n3"), lock_of("web")):
+        decide(cluster, name, RECALLED, at=LATER + 1)
+    view = Status(cluster.settings("n1"), is_once=True).read()
+    assert (len(view.work.vacant), view.may_omit_roles) == (RECENT_ROLES, True)
 
 
 def test_the_status_says_where_to_find_the_older_locks(simulated):

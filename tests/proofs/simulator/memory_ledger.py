@@ -9,6 +9,7 @@ from math import ceil
 
 from polity_cli.core.consensus import horizon, log_copy, places
 from polity_cli.core.consensus.acceptor import VoterIdentity, on_entering
+from polity_cli.core.consensus.active_roles import is_internal
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.messages import NO_POLITY, Leased, Register, RoleBallots, RunningLease
 from polity_cli.core.consensus.names import is_irregular
@@ -72,7 +73,8 @@ class MemoryLedger(Ledger):
         vacant = [
             (register.accepted.round, role)
             for role, register in self.registers(limit=-1)
-            if register.tenure.is_vacant and not (register.tenure.slot or register.tenure.is_unused)
+            if register.tenure.is_vacant
+            and not (register.tenure.slot or register.tenure.is_unused or is_internal(role))
         ]
         return [role for _, role in sorted(vacant, reverse=True)[:limit]]
 
