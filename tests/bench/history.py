@@ -80,7 +80,7 @@ _COMMANDS = {
     "rebalance": ("rebalance",),
     "pin, unpin": ("pin --all", "unpin --all"),
     "clear": ("clear backup",),
-    "roles": ("roles",),
+    "roles": (f"roles --timeout {LIMIT_S}",),
     "roles --cached": ("roles --cached",),
 }
 _MAY_FAIL = "doctor", "pin", "unpin", "clear", "notify", "succeed", "export"
@@ -123,7 +123,7 @@ _CALLS = {
     "Polity.pause, resume": lambda polity, _: (polity.pause("backup"), polity.resume("backup")),
     "Polity.watch": lambda polity, _: _watch(polity, "primary"),
     "Polity.watch of all": lambda polity, _: _watch(polity),
-    "Polity.roles": lambda polity, _: polity.roles(),
+    "Polity.roles": lambda polity, _: polity.roles(timeout_s=LIMIT_S),
 }
 _PATHS = "", "health", "ready", "role/primary", "role/{}", "node-metrics", "metrics"
 

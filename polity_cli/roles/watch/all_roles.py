@@ -9,6 +9,8 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.active_roles import read_active
 from polity_cli.system.clock import Deadline
 
+_FULL_LIST_TIMEOUT_S = 120.0
+"""A watcher reports nothing until it has the full list, which can take long on a busy machine."""
 _MAX_SHORT_POLLS = 20
 """The recent roles are chosen by the nodes' clocks, so a wrong clock can hide a change until then."""
 _MAX_NEW_VACANCIES = RECENT_ROLES // 2
@@ -35,7 +37,7 @@ class AllRoles:
             return short
         self._saved = None
         self._short_polls = 0
-        return session.holders(deadline=Deadline(DEFAULT_TIMEOUT_S))
+        return session.holders(deadline=Deadline(_FULL_LIST_TIMEOUT_S))
 
     def mark_saved(self) -> None:
         self._saved = self._latest

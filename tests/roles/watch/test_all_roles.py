@@ -4,6 +4,8 @@ from functools import partial
 
 import pytest
 
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.consensus.active_roles import RECENT_ROLES
 from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.errors import BadConfiguration
@@ -61,6 +63,18 @@ def test_a_few_changes_need_no_full_list(cluster, poll):
 
 
 def test_more_changes_than_the_short_list_has_are_all_found(cluster, poll):
+    used = use_locks(cluster, "new", RECENT_ROLES + 5, LATER + 1)
+    assert poll() == used
+
+
+def test_a_full_list_may_take_longer_than_a_query(cluster, poll, monkeypatch):
+    list_holders = Session.list_holders
+
+    def list_slowly(session, deadline):
+        cluster.sleep(2 * DEFAULT_TIMEOUT_S)
+        return list_holders(session, deadline)
+
+    monkeypatch.setattr(Session, "list_holders", list_slowly)
     used = use_locks(cluster, "new", RECENT_ROLES + 5, LATER + 1)
     assert poll() == used
 
