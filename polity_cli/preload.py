@@ -10,6 +10,7 @@ from importlib.util import find_spec
 from types import CodeType
 
 LATE_MODULES = (
+    "core.config.token_group",
     "core.consensus.bootstrap",
     "core.consensus.describe",
     "core.consensus.inventory",
@@ -17,6 +18,7 @@ LATE_MODULES = (
     "core.membership.auto_bootstrap",
     "core.membership.bootstrap",
     "core.operations.bootstrap",
+    "core.operations.census",
     "core.operations.existing_cluster",
     "core.operations.unfinished_bootstrap",
     "core.transport.agent_lock",

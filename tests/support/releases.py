@@ -68,7 +68,8 @@ def _compile(commit):
 
 def exported(commit, folder):
     """Like `export`, into a new folder below `folder`, which it returns."""
-    (source := folder / commit).mkdir()
+    source = Path(tempfile.mkdtemp(prefix=f"{commit}-", dir=folder))
+    source.chmod(0o755)
     demand(None if export(commit, source) else f"there is no commit {commit} in this checkout")
     return source
 

@@ -244,7 +244,7 @@ def _add_service(
         terminal.say(
             f"{', '.join(dropped)} cannot start on this node, because it could still run on another: "
             f"{why_guarded}. Once you have dropped it on all nodes, repeat this command here to allow that. "
-            f"To allow it now, run `polity service remove {shell_word(dropped[-1])} --force`"
+            f"To allow it now, run `polity service remove --force {shell_word(dropped[-1])}`"
         )
     if verbose:
         written = [f"wrote {path}" for path in changes.written]

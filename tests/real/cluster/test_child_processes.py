@@ -171,7 +171,9 @@ def test_servers_that_are_stopped_despite_the_option_are_named(start, role, tmp_
 
 def test_an_interrupted_command_keeps_its_role_on_failure_even_with_status_0(start, node, role, tmp_path):
     process = start("run", role, "--keep-on-failure", "sh", "-c", f"trap 'exit 0' TERM; {CHILD}")
-    pid_in(tmp_path / "child")
+    # Just after its fork, the child still has the shell's trap, and would survive the signal.
+    name = Path(f"/proc/{pid_in(tmp_path / 'child')}/comm")
+    wait_for(lambda: name.read_text() == "sleep\n", TIMEOUT_S, "the child to start its program")
     process.terminate()
     assert process.wait(TIMEOUT_S) == 0
     assert ask(node, "who", role).code == 0

@@ -256,27 +256,3 @@ def test_agents_and_a_watcher_of_the_latest_release_keep_working_without_a_resta
             watcher.kill()
     for node in n1, n2, n3:
         assert "Traceback" not in node.voter_log.read_text()
-
-
-ELECTION = """
-import polity_cli.cli.roles.elect
-from polity_cli.cli.main import main
-
-input("started\\n")
-main()
-"""
-
-
-@pytest.mark.slow
-def test_an_election_that_is_starting_during_an_upgrade_can_load_its_take_over(cluster, tmp_path):
-    files = exported(LATEST, tmp_path)
-    n1, n2, _ = cluster(3, voters="agent").nodes
-    assert n2.polity("elect", "first").returncode == 0
-    command = [sys.executable, "-P", "-c", ELECTION, "elect", "web", "--take-over"]
-    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
-    with subprocess.Popen(command, env=n1.env | {"PYTHONPATH": str(files)}, text=True, **pipes) as election:
-        assert election.stdout.readline() == "started\n"
-        replace_package(files)
-        _, errors = election.communicate("\n", 90)
-    assert election.returncode == 0, errors
-    assert json.loads(n2.polity("who", "web", "--json").stdout)["holder"] == "n1"

@@ -112,7 +112,9 @@ def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     options = f"{NEVER} --user nobody --env OWN=1 --chdir /opt/mail --linger 3"
     quoted = f"polity job add dump {options} --shell '{script}'"
     assert "warning" not in db1.do(f"script -qec {shlex.quote(quoted)} /dev/null")
-    assert "sleep (process" in db1.do("polity job run dump")
+    cut_short = db1.run("polity job run dump 2>&1")
+    assert cut_short.returncode == 121
+    assert "sleep (process" in cut_short.stdout
     assert db1.read("/opt/mail/sent") == "on 1 99\n"
     assert ("dump", "children_ended") in problems(db3)
     assert answer(db1, "job remove", "dump")["retired"]
