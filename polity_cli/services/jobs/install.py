@@ -118,6 +118,7 @@ def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
     # Until that reload, systemd would have started the job with the previous env file.
     apply(FileChanges({}, [path for path in changes.deleted if os.path.lexists(path)]))
     systemd.systemctl("start", "--", units.timer, units.marker)
+    revive_timer(units)
     if not catches_up:
         timer_stamp.delete(units)
     return True
@@ -129,7 +130,25 @@ def is_up_to_date(units: JobUnits, changes: FileChanges) -> bool:
         return False
     states = systemd.show([units.timer, units.service], ["NeedDaemonReload"])
     is_loaded = all(state["NeedDaemonReload"] == "no" for state in states)
-    return is_loaded and units.is_enabled() and units.is_active()
+    return is_loaded and units.is_enabled() and units.is_active() and not _is_elapsed(units)
+
+
+def restart_timer(units: JobUnits) -> None:
+    """Make an active timer count from now, so that it does not fire for an earlier time. Raises Unfit."""
+    if _is_catching_up(units):
+        timer_stamp.write(units, time())
+    systemd.systemctl("try-restart", "--", units.timer)
+
+
+def revive_timer(units: JobUnits) -> None:
+    """Restart a timer for which systemd has found no next time, because a reload does not. Raises Unfit."""
+    if _is_elapsed(units):
+        restart_timer(units)
+
+
+def _is_elapsed(units: JobUnits) -> bool:
+    (state,) = systemd.show([units.timer], ["SubState"])
+    return state["SubState"] == "elapsed"
 
 
 def _is_catching_up(units: JobUnits) -> bool:

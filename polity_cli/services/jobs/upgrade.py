@@ -29,6 +29,9 @@ def repair_jobs() -> StillWorking | None:
     failures = list(_repair_each())
     if JobUnits.all():
         systemd.systemctl("daemon-reload")  # also if only an interrupted upgrade has written files
+    for units in JobUnits.all():
+        with install.changing(units):
+            install.revive_timer(units)
     if not failures:
         return None
     return StillWorking(
@@ -58,7 +61,7 @@ def _apply(repair: Repair, units: JobUnits) -> None:
     changes = repair(units, job)
     if path_of(units.timer) in changes.paths:
         # Otherwise the reload would apply the new times since the timer last fired, and start the job now.
-        systemd.systemctl("try-restart", "--", units.timer)
+        install.restart_timer(units)
     if changes.paths:
         apply(changes)
         install.give_hashes_to_agent(units)

@@ -116,7 +116,7 @@ def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     assert cut_short.returncode == 121
     assert "sleep (process" in cut_short.stdout
     assert db1.read("/opt/mail/sent") == "on 1 99\n"
-    assert ("dump", "children_ended") in problems(db3)
+    assert ("dump", "cut_off") in problems(db3)
     assert answer(db1, "job remove", "dump")["retired"]
 
 
