@@ -96,7 +96,6 @@ def test_a_command_survives_a_restart_of_both_agents_within_its_grace(nodes, tmp
         n1.kill_voter()
         n1.kill_serf()
         survives(run, 2)
-        n1.spawn_serf()
-        n1.start_voter()
+        n1.start()  # it joins, because a young Serf may not have written its peers to the snapshot
         survives(run, grace_s)
         releases(run, "both", n2)

@@ -73,7 +73,7 @@ def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_l
 def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_path):
     nodes = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2")
     holder, taker, _ = nodes.nodes
-    options = {"run": (), "slot": ("--slot-id", "1"), "keep": ("--keep",), "unasked": ()}
+    options = {"run": (), "slot": ("--slot-id", "1"), "keep": ("--keep",), "inspected": ()}
     with ExitStack() as stack:
         runs = [
             stack.enter_context(running(holder, role, *words, "--", *clock(tmp_path / role)))
@@ -89,8 +89,8 @@ def test_only_roles_that_need_a_lease_are_taken_from_dead_nodes(cluster, tmp_pat
     for node in nodes.nodes:
         age_leases(node, DAY_S)
     taken = ("run", "slot")
-    attempts = dict.fromkeys((*taken, "keep", "kept", "elected", "transferred"), ("--take-over",))
-    attempts["unasked"] = ()
+    attempts = dict.fromkeys((*taken, "keep", "kept", "elected", "transferred"), ())
+    attempts["inspected"] = ("--no-take-over",)
     with ExitStack() as stack:
         takers = {
             role: stack.enter_context(running(taker, role, *words, "--", "true"))

@@ -1,5 +1,7 @@
 """`polity export` on hosts with systemd, also beside the latest release."""
 
+import json
+
 import pytest
 
 from tests.real.hosts.hosts import set_up, wait_for
@@ -13,7 +15,8 @@ FILES = f"cd {UNITS}; grep -r '' polity-[js]* shop.service.d | grep -v own.conf 
 
 
 def differences(host):
-    problems = answer(host, "status")["work"]["problems"]
+    # `answer` would demand today's keys from the latest release.
+    problems = json.loads(host.run("polity status --json").stdout)["work"]["problems"]
     return " ".join(problem["text"] for problem in problems if problem["kind"] == "differs")
 
 
