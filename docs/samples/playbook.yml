@@ -237,10 +237,18 @@
       ansible.builtin.command:
         argv: "{{ ['polity', 'job', 'add'] + options + item }}"
       loop: "{{ polity_jobs | default([], true) }}"
-      loop_control: { label: "{{ item | first }}" } # the other arguments may include the values of --env
       check_mode: false
       register: job
       changed_when: job.rc == 0 and (job.stdout | from_json).has_changes
+      no_log: true # the values of --env; on a failure, the next task shows the message
+      failed_when: false
+
+    - name: Report a job that was not added
+      ansible.builtin.fail:
+        msg: "{{ failures | map(attribute='stderr', default='polity did not start') | join(' ') }}"
+      vars:
+        failures: "{{ job.results | default([]) | rejectattr('rc', 'eq', 0) }}"
+      when: failures | length > 0
 
     # Ansible has no diff for a command.
     - name: List the files that polity's commands change

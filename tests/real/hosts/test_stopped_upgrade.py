@@ -1,5 +1,7 @@
 """A cluster of an older release is stopped, upgraded and started by the manual, and keeps all of its work."""
 
+import json
+
 import pytest
 
 from polity_cli import __version__
@@ -30,7 +32,7 @@ def test_roles_services_and_jobs_are_intact(debian, tmp_path, release):
         )
         host.do("polity job add report --at '* * * * *' --env 'GREETING=good  day' -- report")
     db3.do("polity elect primary --timeout 60; polity pause mail --timeout 60")
-    term = answer(db3, "who web")["term"]
+    term = json.loads(db3.do("polity who web --json"))["term"]  # `answer` would demand today's keys
 
     *steps, reboot = commands("docs/operations/upgrading.md", "## From an older release")
     for step in steps:

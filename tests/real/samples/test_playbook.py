@@ -72,15 +72,20 @@ class Play:
         """The number of hosts that this task changed."""
         found = re.search(rf"^(?:TASK|RUNNING HANDLER) \[{task}.*?\n\n", self.said, re.MULTILINE | re.DOTALL)
         assert found is not None, f"no {task} in\n{self.said}"
-        return found[0].count("\nchanged: ")
+        return len(_changed_hosts(found[0]))
 
     def changes(self) -> list[tuple[str, str]]:
         """Each task and host with a change. Any host may run the migration."""
         return sorted(
             ("migration", "") if "migration" in task else (task, host)
             for task, output in re.findall(r"(?ms)^TASK \[(.*?)\](.*?)(?=^TASK|^PLAY)", self.said)
-            for host in re.findall(r"(?m)^changed: \[(\w+)", output)
+            for host in _changed_hosts(output)
         )
+
+
+def _changed_hosts(output: str) -> list[str]:
+    """Return a host for each change of a task. A loop with `no_log` also prints a summary, which is none."""
+    return re.findall(r"(?m)^changed: \[(\w+)" + (r".*\(item=" if "(item=" in output else ""), output)
 
 
 @pytest.fixture(scope="module")
@@ -206,6 +211,13 @@ def test_check_mode_on_fresh_hosts_skips_only_the_migration(fresh_check: Play, f
 def test_nothing_needs_a_release_or_a_variable(site: Site, first: Play) -> None:
     play = Play(site, "--diff", "--limit=db2", polity_services=[], polity_jobs=[])
     assert (play.code, play.changes()) == (0, []), play.said
+
+
+def test_a_refused_job_shows_its_error_but_not_its_variables(site: Site, first: Play) -> None:
+    job = ["broken", "--at", "0 25 * * *", "--env", "WORD=secret-path", "true"]
+    play = Play(site, "--limit=db2", "--start-at-task=Add the jobs", polity_jobs=[job])
+    assert (play.count("failed"), "0 25 * * *" in play.said) == ([1], True), play.said
+    assert "secret-path" not in play.said
 
 
 def test_check_mode_reports_the_changes_of_the_next_run(site: Site, first: Play) -> None:
