@@ -187,7 +187,7 @@ def test_a_child_that_exits_soon_after_the_command_may_finish(start: Start, tmp_
 
 
 @pytest.mark.parametrize(
-    "how", ["os.pidfd_open = lambda _: os.stat('/none')", "vars(os).pop('pidfd_open', 0)"]
+    "how", ["os.pidfd_open = lambda *_: os.stat('/none')", "vars(os).pop('pidfd_open', 0)"]
 )
 def test_without_pidfd_open_the_watchdog_polls(start: Start, how: str) -> None:
     """Some containers forbid pidfd_open(2), and some builds of Python lack it."""
