@@ -30,7 +30,7 @@ from polity_cli.system.unit_files import apply
 from tests.support import releases
 from tests.support.shapes import mismatches
 
-SETTINGS = load(environ={})
+SETTINGS = load(environ={"POLITY_CONFIG": "/dev/null"})  # no fixture hides this machine's files yet
 JOB = JobDefinition(
     "backup", ("true", "secret"), Schedule("0 3 * * *", "UTC"), {"retries": "2"}, since=1 << 30
 )
