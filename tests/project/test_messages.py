@@ -20,6 +20,7 @@ PATTERN_METHOD = re.compile(r"subn?|search|(full)?match|findall|finditer|split")
 EXCEPTIONS = {
     "reads the message of another program or of Python": [
         "core/config/file.py:_read_toml",
+        "roles/watch/http_client.py:_reason",
         "doctor/serf_unit.py:serf_failure",
         "core/membership/tag_keeper.py:_apply",
         "serf/tags.py:change_tags",
