@@ -19,7 +19,7 @@ from polity_cli.api import Polity
 from polity_cli.errors import NoQuorum
 
 try:
-    Polity().hold("job", wait=2).acquire()
+    Polity().hold("job", wait=4).acquire()
 except NoQuorum as error:
     print(error.hint)
 """
