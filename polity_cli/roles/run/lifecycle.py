@@ -108,6 +108,7 @@ class Run:
         """The name of this node, once the run has reached Serf."""
         self.uses_hooks = False
         self.has_started = False
+        self._slow_agent: str | None = None
         self._session: Session | None = None
         """The session of the attempt that is under way."""
         self._settings = LastGoodSettings(client, load_settings, frontend) if load_settings else None
@@ -221,9 +222,9 @@ class Run:
 
     @property
     def slow_agent(self) -> str | None:
-        """How the local agent has delayed the current attempt, if it has. Any thread may read this."""
+        """How the local agent has delayed the latest attempt, if it has. Any thread may read this."""
         session = self._session
-        return None if session is None else slow_agent_cause(session)
+        return self._slow_agent if session is None else slow_agent_cause(session)
 
     def _attempt(self) -> Confirmed | None:
         """Perform `attempt_steps` with a new session and the current settings."""
@@ -240,9 +241,12 @@ class Run:
         ):
             self.node = session.node
             self.uses_hooks = not session.has_agent
-            self._session = session
+            self._session, self._slow_agent = session, None
             try:
                 return attempt_steps(Attempt(run, session, settings, gate))
+            except PolityError:
+                self._slow_agent = slow_agent_cause(session)
+                raise
             finally:
                 self._session = None
 
