@@ -128,7 +128,9 @@ def _read_toml(path: str) -> dict[str, object]:
     import tomllib  # noqa: PLC0415 - slows every command, and elections need no configuration file
 
     try:
-        return tomllib.loads(text)
+        document = tomllib.loads(text)
+        repr(document)  # messages quote values, and the parser accepts a hexadecimal number of any length
+        return document
     except tomllib.TOMLDecodeError as error:
         match = re.search(r"at line (\d+)", str(error))
         lines = text.rstrip().split("\n")

@@ -44,6 +44,7 @@ def test_the_size_limit_is_exact(tmp_path):
         read(tmp_path, "#" * (room + 1))
 
 
-def test_a_huge_number_is_a_configuration_error(tmp_path):
+@pytest.mark.parametrize("prefix", ["", "0x"])
+def test_a_huge_number_is_a_configuration_error(tmp_path, prefix):
     with pytest.raises(BadConfiguration, match="number that is too long"):
-        read(tmp_path, "priority = " + "1" * 5000)
+        read(tmp_path, f"priority = {prefix}" + "1" * 5000)
