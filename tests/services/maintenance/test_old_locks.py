@@ -1,4 +1,4 @@
-"""Vacant roles do not slow the checks of `polity leave`, and only one node copies them in a voter swap."""
+"""Vacant roles do not slow `polity leave` or `protect`, and only one node copies them in a voter swap."""
 
 from contextlib import nullcontext
 from types import SimpleNamespace
@@ -21,6 +21,7 @@ from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.wire.frames import REPLY_BYTES
 from polity_cli.services.maintenance.leave import NodeRetirement
 from polity_cli.services.maintenance.retry_loop import Obstacle, RetryLoop
+from polity_cli.setup import token_restart
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
 from tests.core.consensus.changes import die_after
@@ -82,6 +83,18 @@ def test_a_leave_receives_no_old_lock(aged, monkeypatch, drain):
     leave = NodeRetirement(aged.settings("n4"), Deadline(7), drain=drain)
     leave.run(RetryLoop(aged.client("n4").session, Deadline(7), Stop(), print))
     assert leave.released == ["report"]
+    assert not any(b"invoice" in reply for reply in replies)
+
+
+def test_the_drain_for_a_new_token_receives_no_old_lock(aged, monkeypatch):
+    monkeypatch.setattr(token_restart, "open_session", lambda _: aged.client("n4").session())
+    replies = []
+    aged.tamper = lambda node, data: replies.append(data) or [(node, data)]
+
+    drain = token_restart.TemporaryDrain(Stop(), print)
+    drain.begin(aged.settings("n4"), Deadline(7))
+    drain.end(aged.settings("n4"), Deadline(7))
+    assert drain.was_undrained
     assert not any(b"invoice" in reply for reply in replies)
 
 

@@ -12,6 +12,7 @@ from polity_cli.core.wire.managed_services import (
 from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.setup_problems import find_setup_problems
+from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.setup import role_conflicts
 
 
@@ -103,6 +104,15 @@ def test_a_stopped_service_reserves_its_disk_but_causes_no_status_error():
     stopped = service("db", SDB)._replace(phase="ended")
     assert added(service("pg", SDB), stopped) == "refused"
     assert shown(service("pg", SDB), stopped) == ""
+
+
+def test_the_refusal_of_a_second_role_omits_a_node_that_has_dropped_the_unit():
+    works = service("shop", "shop.service"), service("shop", "mail.service", "shop.service")
+    with pytest.raises(BadInput, match="the role shop on db2 already has mail") as refusal:
+        role_conflicts.check_units(
+            Definition("mail", ("mail.service",)), managed_services_by_role(reports(*works))
+        )
+    assert "`polity export` shows on db2." in refusal.value.hint
 
 
 def test_a_job_and_a_service_with_the_same_role_conflict():
