@@ -15,6 +15,7 @@ from polity_cli.core.client.local import voter_nodes
 from polity_cli.core.config.settings import load
 from polity_cli.core.transport import questions
 from polity_cli.core.transport.direct import PING
+from polity_cli.core.transport.spares import NO_CLUSTER, auto_tag
 from polity_cli.core.voter.ledger import ledger_path
 from polity_cli.devcluster import wait_for
 from polity_cli.roles.failover.service import request_events
@@ -72,6 +73,16 @@ def wait_for_endpoints(nodes, old=()):
         return len(tags) == len(nodes) and all(tag and tag not in old for _, tag in tags)
 
     wait_for(have_spread, 90, "all nodes to see the agents' endpoints")
+
+
+def wait_for_cluster_labels(nodes):
+    """Wait until the agents' last tag change has spread. A node that joins earlier can miss a join."""
+
+    def sees_all_labels(node):
+        with node.serf() as serf:
+            return all(member.tags[auto_tag("polity")] != NO_CLUSTER for member in serf.members())
+
+    wait_for(lambda: all(map(sees_all_labels, nodes)), 90, "all nodes to see the cluster's label")
 
 
 def wait_for_connections(nodes):
@@ -175,6 +186,7 @@ class History:
                 assert first.wait(60) == 0
             assert n1.polity("status").stdout
             assert "user:NAME" in n2.polity("doctor").stdout
+            wait_for_cluster_labels(self.nodes.running)
         self.send(name)
 
     def send(self, name):
