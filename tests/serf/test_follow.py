@@ -14,7 +14,7 @@ from polity_cli.serf.types import (
     StreamOverflow,
     UserEvent,
 )
-from tests.serf.servers import USER, server
+from tests.serf.servers import LIMIT_S, USER, server
 
 
 class Clock:
@@ -90,10 +90,16 @@ def test_follow_reports_an_overflow_and_continues():
         for _ in range(3):
             peer.answer(seq, USER)
         peer.answer(peer.expect("stats")[0], {})
+        assert gap_reported.wait(LIMIT_S)  # an earlier event would fall into the gap
         peer.answer(seq, {**USER, "Name": "after"})
         peer.until_closed()
 
-    stop = threading.Event()
+    def on_change(change):
+        changes.append(change)
+        if isinstance(change.error, StreamOverflow):
+            gap_reported.set()
+
+    stop, gap_reported = threading.Event(), threading.Event()
     changes = []
     seen = []
     with server(script) as addr:
@@ -101,18 +107,18 @@ def test_follow_reports_an_overflow_and_continues():
             lambda: SerfClient.connect(addr, buffer_records=1),
             wait=stop.wait,
             draw=lambda: 0.0,
-            on_change=changes.append,
+            on_change=on_change,
         ):
-            if not seen:
-                client.stats()
             if isinstance(event, UserEvent):
+                if not seen:
+                    client.stats()
                 seen.append(event.name)
                 if event.name == "after":
                     stop.set()
     assert seen[0] == "deploy"
     assert seen[-1] == "after"
     assert all(change.connected for change in changes)
-    assert any(isinstance(change.error, StreamOverflow) for change in changes)
+    assert gap_reported.is_set()
 
 
 @pytest.mark.parametrize("text", ["Invalid event filter", "Authentication required"])
