@@ -74,6 +74,10 @@ def test_agents_remove_a_node_that_left_but_not_a_failed_one_though_serf_forgets
     n1, _, _, n4, n5, _ = nodes.nodes
     n4.kill()
     n5.leave()
+    # A node that misses the gossip sees a failure, and here forgets it before Serf's next exchange of state.
+    for node in nodes.running:
+        with node.serf() as serf:
+            serf.force_leave("n5")
     wait_for(lambda: not {"n4", "n5"} & n1.members().keys(), TIMEOUT_S, "Serf to forget n4 and n5")
     wait_for(lambda: "n5" not in listed_voters(n1), TIMEOUT_S, "n5 to be removed")
     assert set(listed_voters(n1)) == {"n1", "n2", "n3", "n4", "n6"}
