@@ -24,7 +24,6 @@ from polity_cli.monitoring.reports.inspector import Inspector
 from polity_cli.monitoring.reports.store import ReportStore
 from polity_cli.roles.failover.service import FailoverService
 from polity_cli.roles.run.halts import halt_topics
-from polity_cli.roles.run.holding.lock_question import LOCK_TOPICS
 from polity_cli.roles.run.lender import RunFileService
 from polity_cli.roles.run.releasing.abandoned_roles import keep_releasing
 from polity_cli.serf.connection import format_address
@@ -126,7 +125,6 @@ class Components:
 
     def start_as(self, node: str) -> None:
         self._node = node
-        self._node_topics.update(LOCK_TOPICS)
         self._restart_notifier(self._settings, node)
         self._node_topics.update(halt_topics(self._settings, node))
         start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)

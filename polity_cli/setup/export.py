@@ -22,9 +22,6 @@ trap 'exit 130' INT
 unset SERF_RPC_ADDR POLITY_RPC_AUTH_FILE POLITY_STATE_DIR POLITY_NAMESPACE POLITY_CONFIG
 failures=
 failed() { failures="${failures:+$failures, }$1"; }"""
-_VERSION_CHECK = """\
-# Every user can read a command line, so the values of --env go there only for a release that needs it.
-case $(polity --version) in 'polity 0.11.'*) inline=yes ;; *) inline= ;; esac"""
 _SCRIPT_END = """\
 if [ -n "$failures" ]; then
     printf 'polity: `add` has failed for: %s\\n' "$failures" >&2
@@ -68,23 +65,17 @@ def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:
         comments.append("# Not included:")
         comments += [_comment(f"  {note}") for note in not_carried]
     commands = [f"{_command_line(addition)} || failed {_quoted(addition.role)}" for addition in additions]
-    if any(addition.variables for addition in additions):
-        commands.insert(0, _VERSION_CHECK)
     parts = ["\n".join(comments), _PREPARATION, "\n".join(commands) or "# No services or jobs.", _SCRIPT_END]
     return "\n\n".join(parts)
 
 
 def _command_line(addition: AddCommand) -> str:
     """Return the command for the shell. It gets the values of --env through its environment."""
-    args = addition.args
-    words = list(map(_quote_argument, args))
+    line = " ".join(map(_quote_argument, addition.args))
     if not addition.variables:
-        return " ".join(words)
-    for at in range(1, args.index("--") if "--" in args else len(args)):
-        if args[at - 1] == "--env":
-            words[at] += f'${{inline:+"=${VALUE_PREFIX}{args[at]}"}}'
+        return line
     values = [f"{VALUE_PREFIX}{name}={_quoted(value)}" for name, value in addition.variables.items()]
-    return f"(export {' '.join(values)}\n    {' '.join(words)})"
+    return f"(export {' '.join(values)}\n    {line})"
 
 
 def _comment(text: str) -> str:

@@ -329,6 +329,12 @@ def test_locks_have_their_former_names(tmp_path):
     failover.close()
 
 
+def test_a_run_file_that_marks_its_work_as_a_lock_still_opens(tmp_path):
+    (tmp_path / "polity@n1.5e8c9902207afaeb.run").write_text('{"role": "job", "term": 5, "lock": 1}')
+    with contextlib.closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent="a:1")) as run:
+        assert run.read() == ("job", 5)
+
+
 # What a supervisor hands over to the program that replaces it
 
 

@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+from unittest import mock
 
 import pytest
 from hypothesis import given, settings
@@ -19,9 +20,8 @@ from tests.support.needs import demand
 from tests.support.shapes import mismatches
 
 RECORDER = """#!/bin/sh
-test "$1" != --version || exec echo "polity $RELEASE"
 cat >/dev/null
-env -0 >>"$0.env"
+env -0 >"$0.env.$(cat "$0.calls" | wc -c)"
 printf '%s\\0' "$#" "$@" >>"$0.calls"
 test -z "${POLITY_NAMESPACE-}" && test "$3" != --role=broken
 """
@@ -139,19 +139,32 @@ def node(tmp_path):
         yield made
 
 
-def run(text, recorder, shell="/bin/sh", release="0.12.0"):
+def run(text, recorder, shell="/bin/sh"):
     """Pipe a script into a shell. Returns the result, and the arguments of each call of polity."""
     record = recorder.with_suffix(".calls")
     record.write_bytes(b"")
-    env = {"PATH": f"{recorder.parent}:/usr/bin:/bin", "POLITY_NAMESPACE": "another", "RELEASE": release}
+    env = {"PATH": f"{recorder.parent}:/usr/bin:/bin", "POLITY_NAMESPACE": "another"}
     done = subprocess.run([shell], input=text, env=env, cwd=recorder.parent, capture_output=True)
-    words = [os.fsdecode(word) for word in record.read_bytes().split(b"\0")[:-1]]
-    calls = []
+    words = record.read_bytes().split(b"\0")[:-1]
+    calls, offset = [], 0
     while words:
         end = int(words[0]) + 1
-        calls.append(words[1:end])
+        call = RecordedCall(map(os.fsdecode, words[1:end]))
+        assignments = os.fsdecode(recorder.with_suffix(f".env.{offset}").read_bytes()).split("\0")
+        call.variables = dict(text.split("=", 1) for text in assignments if text.startswith("POLITY_"))
+        calls.append(call)
+        offset += sum(len(word) + 1 for word in words[:end])
         words = words[end:]
     return done, calls
+
+
+class RecordedCall(list):
+    """The arguments of a call of polity. `variables` has polity's part of its environment."""
+
+
+def repeat(node, call):
+    with mock.patch.dict(os.environ, call.variables):
+        return node.add(*call)
 
 
 @pytest.mark.slow
@@ -165,29 +178,25 @@ def test_an_export_changes_nothing_locally_and_gives_a_new_node_the_same_units(
             node.add(*line)
         units = node.units()
         compared = node.options()
-        done, calls = run(node.polity("export")[1], recorder, release="0.11.0")  # has the values in its calls
+        done, calls = run(node.polity("export")[1], recorder)
         assert (done.returncode, done.stderr, len(calls)) == (0, b"", len(lines))
-        assert [node.add(*call) for call in calls] == [[]] * len(lines)
+        assert [repeat(node, call) for call in calls] == [[]] * len(lines)
         node.wipe()
         for call in calls:
-            node.add(*call)
+            repeat(node, call)
         assert node.units() == units
         assert node.options() == compared
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_the_values_of_a_job_reach_a_new_node_outside_the_command_line(node, recorder, shell, monkeypatch):
+def test_the_values_of_a_job_reach_a_new_node_outside_the_command_line(node, recorder, shell):
     env = ["--env=A=first", f"--env=A=s3cret{''.join(TRAPS)}", "--env=B=", "--env=SHELL=/bin/bash"]
     node.add("job", "add", "dump", "--at=@daily", *env, "--shell=true")
     units = node.units()
-    (environment := recorder.with_suffix(".env")).write_bytes(b"")
     done, (call,) = run(node.polity("export")[1], recorder, shell)
     assert (done.returncode, done.stderr, "s3cret" in " ".join(call)) == (0, b"", False)
     node.wipe()
-    for assignment in os.fsdecode(environment.read_bytes()).split("\0"):
-        if assignment.startswith("POLITY_"):
-            monkeypatch.setenv(*assignment.split("=", 1))
-    node.add(*call)
+    repeat(node, call)
     assert node.units() == units
 
 

@@ -32,11 +32,13 @@ RELEASES = (
     "6235a321",
     "30309e31",
     "2fec0b78",
+    "f251d994",
 )
 LATEST = RELEASES[-1]
 """The only release that runs next to the current version. The others only provide stored data."""
 V0_1_0 = "3245c83"
 V0_3_0 = "6dbe0d46"
+V0_11_0 = "2fec0b78"
 WITH_HORIZONS = "290e780"
 """A snapshot before 0.1.0, whose changes of the voter list delete forgotten roles and raise the horizon."""
 

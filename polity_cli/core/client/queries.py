@@ -185,23 +185,8 @@ def _list_range(voters: Broadcaster, until: str, deadline: Deadline) -> Listing 
     if len(request.encode()) > MAX_ROLE_BYTES:
         return None
     answers = _ask_for_registers(voters, request, deadline)
-    if (cut := active_roles.cut_of(answers)) is not None and cut < until:
-        return None
-
-    def is_in_range(role: str) -> bool:
-        return until[:-1] <= role < until
-
-    answers = [
-        answer._replace(
-            registers=tuple(pair for pair in answer.registers if is_in_range(pair[0])), more=False
-        )
-        for answer in answers
-    ]
     page = _merge_register_lists(voters, answers, deadline)
-    if page is None or page.cut is not None:
-        return None
-    tenures = {role: tenure for role, tenure in page.tenures.items() if is_in_range(role)}
-    return Listing(tenures, list(filter(is_in_range, page.unsettled)), cut=None)
+    return page if page is not None and page.cut is None else None
 
 
 def list_active(

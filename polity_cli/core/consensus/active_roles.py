@@ -10,8 +10,7 @@ voter has accepted the holder, and no later vacancy is chosen. The same is true 
 
 A voter that omits a role says nothing about its tenure, and so never counts towards a quorum for that role.
 
-A request selects a list by the first character of its `after`, with which no role's name can start. A voter
-that does not know the character therefore lists all roles from the first one, which is correct too.
+A request selects a list by the first character of its `after`, with which no role's name can start.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence

@@ -33,8 +33,6 @@ _ALL_ROLES = b"*" * KEY_LENGTH
 ANY_ROLE = ""
 """Stands for all roles in an `AnnouncementSubscription`."""
 _NOTIFICATION_PREFIX = b"!"
-_WITH_TENURE = "+"
-"""A suffix on a waiter's rank. Only an agent of 0.11.0 reads it, and omits the tenure without it."""
 _MAX_SUBSCRIPTIONS_PER_CONNECTION = 4096
 """The limit per connection."""
 _RETRY_S = 1.0, 10.0
@@ -114,7 +112,7 @@ class Subscription:
 
     def __init__(self, place: Place | None = None) -> None:
         self._node = place and place.node
-        self._rank = f"{place.priority:08}{place.ticket:020}{place.number:08}{_WITH_TENURE}" if place else ""
+        self._rank = f"{place.priority:08}{place.ticket:020}{place.number:08}" if place else ""
         self.numbers: dict[str, int] = {}
         """For each role, the number of its request on the present connection."""
         self.served: set[str] = set()

@@ -232,12 +232,8 @@ class WorkReport(NamedTuple):
     """Whether voters that shut down should wait for this supervisor."""
     lost_quorums: tuple[str, ...] = ()
     """The node's latest stops of the service for lack of a quorum, oldest first. See `LostQuorum`."""
-    can_reload: bool = False
-    can_pin_disk: bool = False
-    can_block_starts: bool = False
-    """Supervisors set these three only for 0.11.0, whose `polity pin` refuses to work without them."""
     blocks_starts: bool = False
-    """Whether such a pin is in effect on the node."""
+    """Whether a pin that blocks starts is in effect on the node."""
     started_by: tuple[str, ...] = ()
     """Under a pin that allows starts: the other units that can start one of the services."""
     is_provisional: bool = False
@@ -302,20 +298,16 @@ class NodeReport(NamedTuple):
     """When the agent began its latest successful reload; 0 if it has had none."""
     serf_down_s: float = 0.0
     """How long the agent has been unable to reach its Serf agent; 0 if it can."""
-    keeps_spares: bool = False
-    """Agents set this only for 0.11.0, which trims no voter list without it."""
     is_leaving: bool = False
     """Whether `polity leave` has been run on the node. The gossip about its tag may be late."""
     replaceable_voters: tuple[str, ...] = ()
     """The replaceable voters, for nodes that joined after one had died and so never saw its tags."""
     delays_shutdown: bool = False
     """Whether the agent would delay a shutdown while its vote is needed. That takes systemd and root."""
-    keeps_probations: bool = False
-    """Agents set this only for 0.11.0, which is slower to replace a voter without it."""
     halts: tuple[str, ...] = ()
     """The node's latest halts, newest first, including any that have since been lifted. See `Halt`."""
     on_probation: tuple[str, ...] = ()
-    """The nodes that this agent saw being replaced for that reason (`membership/voter_health.py`)."""
+    """The nodes that this agent saw being replaced as unable to vote (`membership/voter_health.py`)."""
     suspended: tuple[str, ...] = ()
     """The seats whose commands are suspended on a terminal."""
     http_error: str = ""

@@ -235,8 +235,6 @@ class ReportStore:
             pending_s=pending_s,
             notify_error=self.notify_error(),
             http_error=self.http_error(),
-            keeps_spares=True,
-            keeps_probations=True,
             on_probation=tuple(self.on_probation()),
             is_leaving=self.is_leaving(),
             work=tuple(work[:MOST_WORK]),

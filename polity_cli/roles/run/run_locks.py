@@ -94,8 +94,6 @@ class RunRecord(NamedTuple):
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
     """None without a terminal."""
-    must_finish: bool = False
-    """Whether the work is a lock. Only drains, pauses and agents of version 0.11.0 read this."""
 
 
 class RunLock:
@@ -119,7 +117,6 @@ class RunLock:
         self.is_lent = False
         self.is_on_terminal = False
         self.invocation: RunInvocation | None = None
-        self.must_finish = False
         self.earlier_halt: Halt | None = None
         """The halt that this run has found. It stays in force unless a repetition succeeds."""
         self._is_closed = False
@@ -154,7 +151,6 @@ class RunLock:
             halts=self.earlier_halt is not None,
             is_on_terminal=self.is_on_terminal,
             invocation=self.invocation,
-            must_finish=self.must_finish,
         )
 
     def note_free(self, role: str, term: int, cluster_id: bytes) -> None:
@@ -224,7 +220,6 @@ class RunLock:
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
                 invocation=_invocation_in(fields) if "id" in fields else None,
-                must_finish="lock" in fields,
             )
         return None
 
@@ -259,8 +254,6 @@ class RunLock:
         if record.invocation is not None:
             fields |= {"id": record.invocation.id, "sid": record.invocation.session}
             fields |= {"tick": record.invocation.start_tick, "scope": record.invocation.pid_scope}
-        if record.must_finish:
-            fields["lock"] = 1
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:

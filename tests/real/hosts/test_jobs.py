@@ -14,7 +14,7 @@ from polity_cli.roles.run.slots.cron import time_of
 from tests.real.hosts.fixtures import Sites
 from tests.real.hosts.hosts import on_all, set_up, wait_for
 from tests.real.hosts.machine import Host, Site
-from tests.support.releases import LATEST, exported
+from tests.support.releases import V0_11_0, exported
 from tests.support.shapes import mismatches
 
 pytestmark = pytest.mark.slow
@@ -129,7 +129,7 @@ def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
         host.do("install -d -o daemon /opt/notes")
     add = f"polity job add note {NEVER} --user daemon --env WORD={shlex.quote(value)} -- note"
     assert "s3cret" not in db1.do(add)
-    db2.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+    db2.do(f"PYTHONPATH={exported(V0_11_0, site.shared)} {add}")
     assert ("note", "differs") not in problems(db3)
 
     def run_and_search(host: Host) -> str:
@@ -157,10 +157,10 @@ def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
         assert "env" not in host.do(f"polity job remove note >&2; ls {UNITS} | grep note || true")
 
 
-def test_an_upgrade_repairs_a_timer_that_the_latest_release_stopped_for_half_of_the_year(site: Site) -> None:
+def test_an_upgrade_repairs_a_timer_that_an_old_release_stopped_for_half_of_the_year(site: Site) -> None:
     db1 = site["db1"]
     add = "polity job add seasonal --at '0 3 * * *' --time-zone CET -- touch /run/seasonal"
-    db1.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+    db1.do(f"PYTHONPATH={exported(V0_11_0, site.shared)} {add}")
 
     def next_in_july() -> str:
         lines = f"sed -n 's/^OnCalendar=//p' {UNITS}/polity-job@seasonal.timer"
@@ -183,7 +183,7 @@ def test_a_repair_revives_an_elapsed_timer_without_catching_up(site: Site, comma
     db1 = site["db1"]
     add = "polity job add dormant --at '0 3 * * *' --time-zone CET --catch-up -- true"
     timer = "polity-job@dormant.timer"
-    db1.do(f"PYTHONPATH={exported(LATEST, site.shared)} {add}")
+    db1.do(f"PYTHONPATH={exported(V0_11_0, site.shared)} {add}")
     # This is the state in summer: systemd has found no next time, and the timer last fired months ago.
     db1.install(f"{UNITS}/{timer}.d/never.conf", "[Timer]\nOnCalendar=\nOnCalendar=2020-01-01\n")
     db1.do(f"touch -d '100 days ago' /var/lib/systemd/timers/stamp-{timer}")

@@ -119,7 +119,6 @@ def test_a_pin_stays_until_it_is_removed(site, clients):
 
 
 def test_the_latest_release_can_pin_a_current_supervisor(site):
-    """It needs the flags `can_reload`, `can_pin_disk` and `can_block_starts` in the report."""
     db2 = site["db2"]
     polity = f"PYTHONPATH=/run/shared/{LATEST} polity"
     db2.do(f"{polity} unpin shop && {polity} pin shop && {polity} unpin shop")

@@ -16,7 +16,7 @@ from tests.real.hosts.services import (
     pid,
     wait_for_problem,
 )
-from tests.support.releases import LATEST, exported
+from tests.support.releases import V0_11_0, exported
 
 pytestmark = pytest.mark.slow
 ENABLED = "[Install]\nWantedBy=multi-user.target\n"
@@ -158,7 +158,7 @@ def test_an_existing_service_is_never_refused_and_the_status_shows_its_dangers(s
         site, "box.service", "[Unit]\nWants=var-data.mount\n[Service]\nExecStart=docker run --name box it\n"
     )
     assert "needs a --fence" in refusal(db1, "box --local var-data.mount")
-    db1.do(f"PYTHONPATH={exported(LATEST, site.shared)} polity service add box")
+    db1.do(f"PYTHONPATH={exported(V0_11_0, site.shared)} polity service add box")
     process = pid(db1, "box")
     assert answer(db2, "service add box")["outcome"] == "standing_by"
     assert answer(db1, "service add box --lease 12")["outcome"] == "running"

@@ -9,11 +9,12 @@ from tests.real.hosts import fake_watchdog
 from tests.real.hosts.hosts import install_unit, wait_for
 from tests.real.hosts.machine import ROOT
 from tests.real.hosts.services import SLEEPS, UNITS, install, running
-from tests.support.releases import LATEST, RELEASES, exported
+from tests.support.releases import LATEST, RELEASES, V0_11_0, exported
 
 ONLY_SERVICES = "a8c065f"
 """The first snapshot with managed services. It has no jobs and no fences."""
 OLDER = RELEASES[RELEASES.index(ONLY_SERVICES) : -1]
+WITH_ENV = RELEASES[RELEASES.index(V0_11_0) :]
 VERSIONS = [
     pytest.param(None, id="today", marks=pytest.mark.slow),
     pytest.param(LATEST, marks=pytest.mark.slow),
@@ -46,7 +47,10 @@ def test_the_stored_units_of_a_service_a_job_and_the_watchdog_work_after_a_boot(
     by_release("service add web --role shop --lease 5")
     if has_all:
         by_release("service add db --ip 10.0.0.100/24 --fence watchdog --stop-timeout 20 --lease 5")
-        by_release("job add backup --at '0 0 29 2 *' --user nobody --retries 1 -- touch '/tmp/a b'")
+        task = "-- touch '/tmp/a b'"
+        if commit is None or commit in WITH_ENV:
+            task = """--env 'NAME=a b' --shell 'touch "/tmp/$NAME"'"""
+        by_release(f"job add backup --at '0 0 29 2 *' --user nobody --retries 1 {task}")
         host.install(FAKE_OWNER, "[Service]\nPrivateDevices=yes\n")
     reloads = re.findall(r"^ExecReload=(.*)", host.do(f"cat {UNITS}/polity-service@*.service"), re.MULTILINE)
 

@@ -186,12 +186,13 @@ job = Job("backup", ("true",), nightly, since=1 << 30, env=json.loads(sys.argv[1
 options = getattr(inventory.report_of(job), "options", None) if hasattr(inventory, "report_of") else None
 print(json.dumps([unit_files.JobUnits.of("backup").files(job, ["/usr/bin/polity"]), options]))
 """
-WITH_ENV = releases.RELEASES[releases.RELEASES.index(releases.V0_1_0) + 1 :]
+_FIRST, _LAST = map(releases.RELEASES.index, (releases.V0_1_0, releases.V0_11_0))
+WITH_ENV = releases.RELEASES[_FIRST + 1 : _LAST]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "commit", [*(pytest.param(it, marks=pytest.mark.release) for it in WITH_ENV[:-1]), releases.LATEST]
+    "commit", [*(pytest.param(it, marks=pytest.mark.release) for it in WITH_ENV), releases.V0_11_0]
 )
 def test_a_job_of_a_release_keeps_its_values_and_hashes(node, tmp_path, commit):
     source = releases.exported(commit, tmp_path)

@@ -7,7 +7,6 @@ from functools import partial
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.uses import Kind
 from polity_cli.errors import PolityError
 from polity_cli.hints import ANOTHER_RUN
 from polity_cli.roles.run.conflicts import already_running_error
@@ -54,7 +53,6 @@ class LocalLock:
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
-        lock.must_finish = spec.kind is Kind.LOCK
         return Locked(spec, lock)
 
     def release(self) -> None:

@@ -36,13 +36,7 @@ class StatusPublisher:
     def __init__(self, node: NodeParts) -> None:
         definition = node.definition
         self.reporter = Reporter(node.client, node.spec, definition.resources, definition.fence_kind)
-        self.reporter.describe(
-            can_reload=True,
-            can_pin_disk=True,
-            can_block_starts=True,
-            version=__version__,
-            options=node.options,
-        )
+        self.reporter.describe(version=__version__, options=node.options)
         self._node = node
         self._unfit = UnfitStandby(Frontend())
         self._has_withdrawn = False
