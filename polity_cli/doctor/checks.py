@@ -82,6 +82,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
             settings.config or "no file; using options, environment variables and defaults",
         )
     ]
+    findings += [Finding("roles", OK, policy.summary) for policy in settings.roles]
     client, hung = Client(settings), hung_disk(settings.state_dir)
     is_hung = client.avoid_hung_disk(HUNG_S)
     agent_user = other_agent_user(settings)

@@ -46,12 +46,12 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
         event.startswith(("member-failed", "*")) and WITHOUT_ROLES not in command
         for event, command in handlers.items()
     )
-    if settings.roles and not has_member_events and not has_agent("succession"):
+    if settings.failover_roles and not has_member_events and not has_agent("succession"):
         yield Finding(
             "succession",
             WARN,
-            f"[roles.{settings.roles[0].role}] in {settings.config} has no effect, because Serf does not "
-            "start polity-hook with that file when a node fails",
+            f"[roles.{settings.failover_roles[0].role}] in {settings.config} has no effect, because Serf "
+            "does not start polity-hook with that file when a node fails",
             "update Serf's configuration with the output of `polity "
             f"serf-config{namespace_option(settings.namespace)}`, and restart Serf",
         )

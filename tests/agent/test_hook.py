@@ -355,9 +355,10 @@ def test_a_member_event_starts_the_failover_process_if_there_are_roles(
         ("[roles.x]", "x", False, False),
         ("[roles.x]", "y", True, False),
         ("[roles.x]\ncandidate = false", "x", True, False),
+        ("[roles.x]\npriority = 1", "x", True, False),
         ("[voters]", "x", True, False),
     ],
-    ids=["candidate", "held", "another role", "no candidate", "no roles"],
+    ids=["candidate", "held", "another role", "no candidate", "restriction", "no roles"],
 )
 def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
     bootstrapped: HookNode,

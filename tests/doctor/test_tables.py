@@ -15,6 +15,7 @@ from polity_cli.doctor.finding import OK, WARN
 from polity_cli.doctor.tables import check_roles, check_tables, check_voters_table
 from polity_cli.roles.failover.service import lock_failover
 from polity_cli.roles.watch.outbox import Outbox
+from tests.support.commands import polity
 
 HOOK = dict.fromkeys(("query:polity", "user:polity"), "polity-hook")
 HEARS = HOOK | dict.fromkeys(("member-join:", "member-failed:"), "polity-hook")
@@ -102,3 +103,16 @@ def test_a_table_that_matches_only_the_visible_form_of_a_role_name_is_a_finding(
     assert r"[roles.my job] does not apply to $'my\U000000a0job'" in table.text
     line = table.advice.removeprefix("write ").partition(" in ")[0]
     assert tomllib.loads(line) == {"roles": {"my\u00a0job": {}}}
+
+
+def test_a_table_that_only_restricts_needs_no_handler(tmp_path: Path) -> None:
+    assert not list(check_tables(settings(tmp_path, "[roles.backup]\npriority = 1\n"), "n1", HOOK))
+
+
+@pytest.mark.parametrize("command", ["doctor", "agent --check"])
+def test_the_effect_of_each_table_is_shown(tmp_path: Path, command: str) -> None:
+    text = "[roles.a]\ncandidate = true\n[roles.b]\npriority = 1\n[roles.c]\ncandidate = false\nrecall = true"
+    output = " ".join(polity(*command.split(), "--config", settings(tmp_path, text).config).stdout.split())
+    assert "[roles.a] makes the agent request the role" in output
+    assert "[roles.b] only restricts" in output
+    assert "[roles.c] makes the agent recall the role" in output

@@ -194,7 +194,7 @@ def _add_service(
             for warning in health_precheck.run(session, service, spec, definition, plan):
                 terminal.say(f"warning: {warning}")
         if session is not None and not dry_run and plan.way is ApplyMethod.ADOPT:
-            agent_holder.wait_for_release(session, spec, invocation.options.timeout, terminal.say)
+            agent_holder.check_not_held_by_agent(session, spec.role, Deadline(invocation.options.timeout))
         if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
         changes = layout.plan(service, layout.wanted_files(service, command.command))

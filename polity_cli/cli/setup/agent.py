@@ -91,7 +91,9 @@ def _explain_extra_arguments(word: str, *_: str) -> BadInput:
     help="Stop this node's detached agent, if it has one, and wait up to 20 seconds for its exit. Cron "
     "starts it again within a minute, unless you use --uninstall instead.",
 )
-@click.option("--check", is_flag=True, help="Only check the configuration, as --reload does first.")
+@click.option(
+    "--check", is_flag=True, help="Only check the configuration, and show which roles the agent requests."
+)
 @click.option(
     "--reload",
     is_flag=True,
@@ -126,9 +128,9 @@ def agent(
     --detach.
 
     The agent also adds and removes voters as the cluster changes, reports changes as configured in the
-    [watch] table, and takes over the roles that have a [roles.NAME] table. It notifies systemd when it is
-    ready (Type=notify). --reload or SIGHUP reloads its configuration; if that has an error, the agent logs
-    the error and keeps the old configuration.
+    [watch] table, and takes over the roles whose [roles.NAME] table enables failover. It notifies systemd
+    when it is ready (Type=notify). --reload or SIGHUP reloads its configuration; if that has an error, the
+    agent logs the error and keeps the old configuration.
     """
     if expect is not None:
         _check_expect(expect, vote or install or uninstall)
@@ -152,7 +154,8 @@ def agent(
     load_settings = partial(load, zone=zone, **location._asdict())
     serve = partial(_serve, load_settings, vote, expect or 0)
     if check:
-        load_settings()
+        for policy in load_settings().roles:
+            _show(policy.summary)
         _warn_of_hidden_file(location)
     elif reload:
         _warn_of_hidden_file(location)

@@ -1,6 +1,7 @@
-"""Parses the [roles.NAME] tables, which configure what this node does when a role's holder is gone."""
+"""Parses the [roles.NAME] tables, which restrict the nodes that take a role, or enable its failover."""
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from polity_cli.core.config.duration import duration_setting
@@ -26,15 +27,12 @@ _KEYS = {
 }
 _DURATIONS = {"takeover_delay": 0, "only_if_timeout": 1e-3}
 """The minimum of each duration, in seconds."""
-_KEYS_SHARED_WITH_RUN = {"only_if", "only_if_timeout", "priority"}
+_RESTRICTIONS = {"only_if", "only_if_timeout", "priority"}
+"""The keys that also apply to locks, jobs and services, whose roles an idle agent must never take."""
 
 
 class FailoverPolicy(NamedTuple):
-    """The settings in one [roles.ROLE] table. All fields but the first and the last are keys of that table.
-
-    `may_be_for_runs` is true if the table has only keys that `polity run` also uses. Such a table may be
-    meant to order standbys, rather than to make this node a candidate.
-    """
+    """The settings in one [roles.ROLE] table. All fields but the first are keys of that table."""
 
     role: str
     candidate: bool = True
@@ -43,7 +41,22 @@ class FailoverPolicy(NamedTuple):
     priority: int = 0
     only_if: tuple[str, ...] = ()
     only_if_timeout: float = 5.0
-    may_be_for_runs: bool = False
+
+    @property
+    def summary(self) -> str:
+        """What the table makes this node do, as a sentence for the user."""
+        table = f"[roles.{self.role}]"
+        if self.candidate:
+            return f"{table} makes the agent request the role"
+        if self.recall:
+            return f"{table} makes the agent recall the role from a holder that is gone, but not request it"
+        return f"{table} only restricts your own commands: the agent does not request the role"
+
+
+def is_candidate_table(table: Mapping[str, object]) -> bool:
+    """Return whether a [roles.NAME] table makes the agent request the role. An empty one has no other use."""
+    only_restricts = bool(table) and table.keys() <= _RESTRICTIONS
+    return bool(table.get("candidate", not only_restricts))
 
 
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:
@@ -85,10 +98,10 @@ def _parse_policy(role: str, table: object, path: str) -> FailoverPolicy:
     if "only_if" in values:
         command = values["only_if"]
         values["only_if"] = ("/bin/sh", "-c", command) if isinstance(command, str) else tuple(command)
+    values["candidate"] = is_candidate_table(table)
     # A node that is not a candidate recalls a role only if its table says so.
-    values.setdefault("recall", values.get("candidate", True))
-    may_be_for_runs = bool(table) and table.keys() <= _KEYS_SHARED_WITH_RUN
-    return FailoverPolicy(composed(role), may_be_for_runs=may_be_for_runs)._replace(**values)
+    values.setdefault("recall", values["candidate"])
+    return FailoverPolicy(composed(role))._replace(**values)
 
 
 def _is_valid(key: str, value: object) -> bool:

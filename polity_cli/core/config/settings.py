@@ -15,7 +15,7 @@ from polity_cli.core.config.environment import (
     unquoted,
     variable,
 )
-from polity_cli.core.config.failover import FailoverPolicy, failover_policies
+from polity_cli.core.config.failover import FailoverPolicy, failover_policies, is_candidate_table
 from polity_cli.core.config.file import locate, read_config, read_text, setting_error
 from polity_cli.core.config.http import HttpSettings, http_settings
 from polity_cli.core.config.notify import NotifySettings, notify_settings
@@ -85,6 +85,11 @@ class Settings(NamedTuple):
     notify: NotifySettings | None = None
     log_level: str = DEFAULT_LOG_LEVEL
     zone: str = ""
+
+    @property
+    def failover_roles(self) -> tuple[FailoverPolicy, ...]:
+        """The tables that make the agent request or recall a role."""
+        return tuple(policy for policy in self.roles if policy.candidate or policy.recall)
 
     def failover_of(self, role: str) -> FailoverPolicy | None:
         """Return the policy in the table [roles.ROLE], or None if the role has no table."""
@@ -170,7 +175,7 @@ def is_candidate(role: str, environ: Mapping[str, str] = os.environ) -> bool:
     """Return whether the table [roles.ROLE] makes this node a candidate, without validating the table."""
     tables = read_config(config_path(None, environ)).tables.get("roles", {})
     return any(
-        isinstance(table, dict) and table.get("candidate", True) is not False
+        isinstance(table, dict) and is_candidate_table(table)
         for name, table in tables.items()
         if composed(name) == composed(role)
     )

@@ -12,7 +12,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
 from polity_cli.core.consensus.operation import Outcome, Purpose
-from polity_cli.core.consensus.tenure import LEASED, PAUSED, Tenure
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.proposals import propose, release_for_drain, replace_holder
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.operations.drains import is_drained
@@ -64,36 +64,6 @@ def was_won_by_failover(session: Session, role: str, tenure: Tenure, deadline: D
         entry.term == tenure.term and entry.reason.startswith((ELECTED_BY_AGENT, HOLDER_GONE))
         for entry in log
     )
-
-
-def was_last_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether `polity run` or `hold` has the role, or had it last. Raises NoQuorum, SerfError.
-
-    A pause does not count as a holder.
-    """
-    if tenure.is_leased:
-        return True
-    # The holder asks repeatedly, and has no failover to decide on, so it saves the query.
-    if tenure.is_unused or tenure.is_paused or tenure.holder == session.node:
-        return False
-    if not tenure.is_vacant:
-        return _had_lease(session, role, tenure.term, deadline)
-    if tenure.claim_before.startswith(LEASED) or tenure.exit_code is not None:
-        return True
-    # The vacancy names only the tenure before it, which may have been a pause.
-    log = session.tenures(role, current=tenure, deadline=deadline)
-    last = next((entry for entry in log if entry.holder not in (None, PAUSED)), None)
-    if last is None:
-        return False
-    return last.claim.startswith(LEASED) or _had_lease(session, role, last.term, deadline)
-
-
-def _had_lease(session: Session, role: str, term: int, deadline: Deadline) -> bool:
-    """Return whether the role's latest lease, expired or not, is for `term`.
-
-    With --keep or --keep-on-failure, `polity run` wins like an election, so only its lease identifies it.
-    """
-    return any(lease.term == term for lease in session.leases.latest(role, deadline=deadline))
 
 
 def release_if_drained(session: Session, role: str, won: Tenure) -> Tenure:

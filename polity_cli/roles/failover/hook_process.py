@@ -41,7 +41,7 @@ def manage_roles(state_dir: str, namespace: str, event: str) -> int:
         is_settled=event in ("member-failed", "member-leave"),
     )
     service.run_after_event()
-    if settings.roles and not stop_signal.is_set():
+    if settings.failover_roles and not stop_signal.is_set():
         request_events(settings)
     return 128 + stop_signal.number if stop_signal.number else 0
 

@@ -4,11 +4,6 @@ The manager polls the local Serf agent four times a second for the status of the
 be slower, because Serf batches them for a second or more. It reads each role's holder and term from the local
 ledger immediately after a change, and occasionally from a quorum in case the ledger missed one.
 
-If a [roles.NAME] table has only keys that `polity run` also uses, it does not make this node a candidate for
-a job or a service, because there may be no process here to run it. The manager recognises those by the
-units on this machine, and by the role's recorded use. If it acquired such a role earlier, it releases it.
-Most locks have no record, so such a table also leaves alone any role that `polity run` or `hold` held last.
-
 The manager runs one operation at a time, and observes every role again before the next. Observations are kept
 only in memory, so a restarted manager waits for the full delay again, which is safe. Its clock keeps running
 while the machine is suspended, so observations from before a suspend count as old.
@@ -17,13 +12,10 @@ while the machine is suspended, so observations from before a suspend count as o
 import logging
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, suppress
-from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.core.config.failover import FailoverPolicy
-from polity_cli.core.config.installed import installed_work
 from polity_cli.core.config.only_if import OnlyIfCheck
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.names import composed
@@ -31,21 +23,14 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.election.timing import SETTLE_S
-from polity_cli.core.operations import own_voter, uses
+from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.drains import is_drained
 from polity_cli.core.operations.gate import Caller, admitted
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.roles.failover import policy as rules
-from polity_cli.roles.failover.election import (
-    OPERATION_S,
-    fail_over,
-    new_deadline,
-    release_if_drained,
-    was_last_held_by_run,
-    was_won_by_failover,
-)
+from polity_cli.roles.failover.election import OPERATION_S, fail_over, new_deadline, release_if_drained
 from polity_cli.roles.failover.policy import Action, HolderState, Observation, RoleView
 from polity_cli.roles.failover.schedule import DEFAULT_INTERVAL_S, RETRY_S, QuerySchedule
 from polity_cli.serf.member_status import MemberStatus
@@ -63,27 +48,6 @@ _HISTORY_LIMIT = 10
 """A voter may have recorded several tenures for one term, of which one was chosen."""
 _SERF_SYNC_S = 30.0
 """A Serf agent exchanges its whole state with another one this often (memberlist's push/pull)."""
-_USE_CHECK_EVERY_S = 5.0
-"""How often to check whether a held role has become a job or a service. No event announces that."""
-
-
-class _KnownUse(NamedTuple):
-    """Whether a role was a job, a service or a lock in this tenure, when the manager asked."""
-
-    tenure: Tenure
-    needs_runs: bool
-    is_installed: bool
-    """Whether a local job or service has this name. If it has another role, this one may be in use."""
-    asked_s: float
-    was_held_by_run: bool = False
-
-    @property
-    def excludes_agent(self) -> bool:
-        return self.needs_runs or self.is_installed or self.was_held_by_run
-
-    @property
-    def is_lock(self) -> bool:
-        return self.was_held_by_run and not self.needs_runs and not self.is_installed
 
 
 class FailoverManager:
@@ -92,9 +56,7 @@ class FailoverManager:
     def __init__(self, client: Client, stop: Stop, is_settled: bool) -> None:
         settings = client.settings
         self._client = client
-        self._policies = {
-            policy.role: policy for policy in settings.roles if policy.candidate or policy.recall
-        }
+        self._policies = {policy.role: policy for policy in settings.failover_roles}
         self._stop = stop
         self._cluster_id = NO_POLITY
         self._views: dict[str, RoleView] = {}
@@ -102,7 +64,6 @@ class FailoverManager:
         """The newest tenures that a quorum has confirmed to this process."""
         self._checks: dict[str, OnlyIfCheck] = {}
         self._unfit: dict[str, str] = {}
-        self._uses: dict[str, _KnownUse] = {}
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
         self._fetched_voters: VoterList | None = None
@@ -164,18 +125,11 @@ class FailoverManager:
             self._checks[role].kill()
             self._forget_check(role)
         for role, (action, due_s) in sorted(due.items(), key=lambda item: item[1][1]):
-            if now_s >= due_s and self._refresh_role_use(session, role):
-                return 0.0
             if now_s >= due_s and self._is_eligible(role, session.node):
                 if self._client.dialer.is_shutting_down():
                     return RETRY_S
                 with _limiting_retransmissions(session):
                     self._perform(session, role, action)
-                return 0.0
-        for role, view in self._views.items():
-            is_own = view.tenure.holder == session.node and not view.tenure.is_of_a_run
-            if is_own and self._refresh_role_use(session, role, again_after_s=_USE_CHECK_EVERY_S):
-                self._release_to_runs(session, role, view.tenure)
                 return 0.0
         # Skip the query if an action is due soon: the action reads the tenure too, and spares busy voters.
         soon = {role for role, (_, due_s) in due.items() if due_s < now_s + _SOON_S} - self._unfit.keys()
@@ -196,85 +150,12 @@ class FailoverManager:
             self._alive, self._members_read_s = self._read_members(session), now_s
         due = {}
         for role, view in views.items():
-            policy = self._policy(role)
+            policy = self._policies[role]
             stagger_s = rules.stagger_s(session.node, self._alive, role, policy.priority)
             action = rules.next_action(view, policy, stagger_s=stagger_s, quorum_since_s=self._quorum_since_s)
             if action is not None:
                 due[role] = action
         return due
-
-    def _policy(self, role: str) -> FailoverPolicy:
-        """Return the role's table, as it applies to the current tenure."""
-        policy, use = self._policies[role], self._uses.get(role)
-        if use is None or not use.excludes_agent or use.tenure != self._views[role].tenure:
-            return policy
-        # A dead node may keep a lock on purpose, for example to halt a rolling restart.
-        return policy._replace(candidate=False, recall=policy.recall and not use.is_lock)
-
-    def _refresh_role_use(self, session: Session, role: str, again_after_s: float = float("inf")) -> bool:
-        """Find out how the role is used. Returns False if there was no need to ask."""
-        tenure, known = self._views[role].tenure, self._uses.get(role)
-        if not self._policies[role].may_be_for_runs:
-            return False
-        if known is not None and known.tenure == tenure and boottime_s() < known.asked_s + again_after_s:
-            return False
-        # The ledger may have missed the record. A candidate asks a quorum later, in `_perform`.
-        trust_ledger = tenure.holder != session.node or (known is not None and not known.needs_runs)
-        try:
-            self._read_role_use(session, role, trust_ledger=trust_ledger)
-        except NoQuorum:
-            self._uses[role] = _KnownUse(tenure, needs_runs=False, is_installed=False, asked_s=boottime_s())
-        return True
-
-    def _read_role_use(self, session: Session, role: str, *, trust_ledger: bool) -> None:
-        """Update `_uses` from the local units, the recorded use and the last holder. Raises PolityError."""
-        name, tenure = own_voter.name_of(session, role), self._views[role].tenure
-        installed = list(installed_work(self._client.settings, role))
-        needs_runs = any(work.role == role for work in installed) or uses.needs_runs(
-            session, name, new_deadline(session), trust_ledger=trust_ledger
-        )
-        was_run = not needs_runs and was_last_held_by_run(session, name, tenure, new_deadline(session))
-        before = self._uses.get(role)
-        use = self._uses[role] = _KnownUse(tenure, needs_runs, bool(installed), boottime_s(), was_run)
-        if use.excludes_agent and not (before and before.excludes_agent):
-            logger.info(
-                "%s: is %s, so its [roles] table does not make this node a candidate without "
-                "`candidate = true`",
-                role,
-                "a lock" if use.is_lock else "a job or a service",
-            )
-
-    def _is_left_to_runs(self, session: Session, role: str, action: Action) -> bool:
-        """Return whether the action would keep a job, service or lock from its role. Raises PolityError."""
-        if not self._policies[role].may_be_for_runs:
-            return False
-        self._read_role_use(session, role, trust_ledger=False)
-        name, tenure = own_voter.name_of(session, role), self._views[role].tenure
-        if action is Action.ELECT:
-            if self._uses[role].excludes_agent:
-                return True
-            # An election fills whichever vacancy is current, and the ledger may have missed a run.
-            self._decided[role] = session.tenure_of(name, deadline=new_deadline(session))
-            return self._decided[role].term > tenure.term
-        if self._uses[role].is_lock:
-            return True
-        if not tenure.is_of_a_run:
-            return False
-        # A holder keeps renewing its lease through the agents while only its Serf is down.
-        leases = session.leases.latest(name, deadline=new_deadline(session))
-        return any(lease.term == tenure.term and lease.left_s for lease in leases)
-
-    def _release_to_runs(self, session: Session, role: str, tenure: Tenure) -> None:
-        """Release a job's or service's role if the manager, and not an operator, put it on this node."""
-        if not self._uses[role].needs_runs:
-            return
-        name, deadline = own_voter.name_of(session, role), Deadline(OPERATION_S)
-        with suppress(NoQuorum):
-            if was_won_by_failover(session, name, tenure, deadline):
-                outcome = session.recall(
-                    role, holder=session.node, term=tenure.term, deadline=deadline, reason="left to its runs"
-                )
-                self._decided[role] = outcome.tenure or tenure
 
     def _observe(self, session: Session) -> None:
         """Update the view of each role from its newest tenure and from Serf's status of its holder."""
@@ -318,10 +199,8 @@ class FailoverManager:
         policy = self._policies[role]
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
         if view.state in absent and not was_absent and policy.recall:
-            outlook = f"; it will lose the role in {policy.takeover_delay:g} s unless it comes back"
-            if policy.may_be_for_runs and view.tenure.is_leased:
-                outlook = ""  # it may be a lock, which this table leaves alone
-            logger.warning("%s: %s and is %s in Serf%s", role, holder, status or "not listed", outlook)
+            outlook = f"it will lose the role in {policy.takeover_delay:g} s unless it comes back"
+            logger.warning("%s: %s and is %s in Serf; %s", role, holder, status or "not listed", outlook)
         elif was_absent and view.state is HolderState.HELD and policy.recall:
             logger.info("%s: %s and is back; failover is cancelled", role, holder)
 
@@ -375,14 +254,11 @@ class FailoverManager:
             del self._checks[role]
 
     def _perform(self, session: Session, role: str, action: Action) -> None:
-        view = self._views[role]
+        view, policy = self._views[role], self._policies[role]
         logger.debug("%s: trying to %s (%s): %s", role, action.value, view.tenure, view.state.value)
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
         try:
-            if self._is_left_to_runs(session, role, action):
-                return
-            policy = self._policy(role)
             if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
                 level = logging.DEBUG if view.failures else logging.INFO
@@ -429,8 +305,6 @@ class FailoverManager:
         if tenure is not None:
             self._decided[role] = tenure
             self.schedule.query_answered(role, boottime_s())
-            if role in self._uses and not self._uses[role].excludes_agent:
-                del self._uses[role]  # so that a holder also asks a quorum for the role's use
 
     def _is_settled(self) -> bool:
         """Return whether no role needs action from this node, as far as the node can find out.
@@ -446,7 +320,7 @@ class FailoverManager:
                 continue
             if view is None or (decided is not None and view.tenure.term < decided.term):
                 return False  # the decision is newer than the last observation
-            if rules.next_action(view, self._policy(role), stagger_s=0.0, quorum_since_s=0.0) is not None:
+            if rules.next_action(view, self._policies[role], stagger_s=0.0, quorum_since_s=0.0) is not None:
                 return False
         return True
 

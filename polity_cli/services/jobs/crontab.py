@@ -29,8 +29,8 @@ def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
     if job.with_service:
         raise BadInput(
             "this machine has no systemd, and a crontab entry cannot follow a service",
-            hint="omit --with. In the job's [roles.NAME] table, set `candidate = false`, and set only_if to "
-            "a command that tests the service",
+            hint="omit --with. In the job's [roles.NAME] table, set only_if to a command that tests the "
+            "service",
         )
     if job.catches_up:
         raise BadInput(

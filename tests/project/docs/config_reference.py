@@ -171,7 +171,7 @@ TABLES = {
                 "How long the holder must be gone from Serf before it is replaced. If nodes have different "
                 "values, the shortest one takes effect."
             ),
-            "candidate": "Whether this node requests the role when it is vacant.",
+            "candidate": "Whether this node's agent requests the role when it is vacant.",
             "recall": (
                 "Whether this node takes the role away from a holder that is gone. If `candidate` is false, "
                 "it leaves the role vacant for other nodes."
@@ -242,6 +242,8 @@ _DEFAULTS_IN_WORDS = {
     ("", "rpc_user"): "most local users are trusted",
     ("", "watchdog_device"): "the first usable device",
     ("http", "listen"): "required",
+    ("roles.NAME", "candidate"): "`false` if the table has only `priority`, `only_if` or `only_if_timeout`, "
+    "otherwise `true`",
     ("roles.NAME", "recall"): "same as `candidate`",
     ("watch", "roles"): "all roles",
     ("voters", "strike_failed_after_s"): "`0`",

@@ -24,7 +24,7 @@ def service(node, role):
 
 
 def test_a_drain_moves_a_service_to_an_eligible_standby_and_waits_for_the_rest(cluster, tmp_path):
-    table = f'[roles.web]\ncandidate = false\nonly_if = "test ! -e {tmp_path}/unfit-$POLITY_NODE"'
+    table = f'[roles.web]\nonly_if = "test ! -e {tmp_path}/unfit-$POLITY_NODE"'
     n1, n2, n3 = configured(cluster, tmp_path, table).nodes
     with Workload(tmp_path, n3) as work:
         work.serve(n1, "web")
@@ -128,7 +128,7 @@ def test_only_one_of_three_voters_may_be_drained(cluster, tmp_path):
 @pytest.mark.release
 def test_a_drained_voter_that_left_stays_a_voter_and_failover_gives_it_no_role(cluster, tmp_path):
     toml = """[voters]\nleave_grace_s = 1\n
-[roles.leader]\nonly_if = 'test "$POLITY_NODE" = n4 && test -e FIT && echo >>FIT'"""
+[roles.leader]\ncandidate = true\nonly_if = 'test "$POLITY_NODE" = n4 && test -e FIT && echo >>FIT'"""
     fit = tmp_path / "fit"
     n1, _, _, n4 = configured(cluster, tmp_path, toml.replace("FIT", str(fit)), size=4, POLITY_TEND="1").nodes
     assert told(n4, "drain")[0] == 0

@@ -30,6 +30,7 @@ takeover_delay = 0
 only_if = 'test "$POLITY_NODE" = LAST || test "$POLITY_NODE" = n1'
 
 [roles.nobodys]
+candidate = true
 only_if = ["false"]
 
 [roles.job]

@@ -1,4 +1,4 @@
-"""A [roles.NAME] table without `candidate = false`, next to real jobs and services."""
+"""A [roles.NAME] table next to real jobs and services."""
 
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -7,7 +7,6 @@ import pytest
 
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import SLEEPS, UNITS, answer, install, pid
-from tests.support.releases import LATEST, exported
 
 pytestmark = pytest.mark.slow
 
@@ -35,11 +34,13 @@ def start_unmanaged(site, name):
     return pid(site["db1"], name)
 
 
-def test_a_service_is_adopted_although_an_agent_has_its_role(site):
+def test_a_table_that_only_restricts_leaves_the_role_to_a_service(site):
     db1, db2, _ = site.hosts
     process = start_unmanaged(site, "web")
     add_table(db2, "web")
-    await_holder(db2, "web")
+    add_table(db2, "primary", "candidate = true\\npriority = 1")  # so that its turn comes last
+    await_holder(db2, "primary")
+    assert answer(db1, "who web")["term"] == 0
     assert answer(db1, "service add web --timeout 40")["outcome"] == "running"
     assert pid(db1, "web") == process
 
@@ -63,31 +64,6 @@ def test_a_service_is_adopted_although_an_agent_wins_its_role_after_the_check(si
     assert pid(db1, "wiki") == process
 
 
-@pytest.mark.parametrize(
-    "event", ["reload", *(pytest.param(it, marks=pytest.mark.release) for it in ("reboot", "serf"))]
-)
-def test_an_agent_requests_an_elected_role_but_not_those_of_its_units(site, event):
-    db3 = site["db3"]
-    job, unit, elected = (f"{name}-{event}" for name in ("backup", "mail", "primary"))
-    install(site, f"{unit}.service", SLEEPS)
-    db3.do(f"polity job add {job} --at '0 3 29 2 *' -- true")
-    db3.do(f"polity service add {unit} --role renamed-{event}")
-    add_table(db3, job)
-    add_table(db3, unit)
-    add_table(db3, elected, "priority = 1")  # so that its turn comes last
-    if event != "reload":
-        await_holder(db3, elected)
-        if event == "reboot":
-            site.pull_plug(db3)
-            site["db1"].do(f"polity recall {elected}")
-            site.plug_in(db3)
-        else:
-            db3.do("systemctl restart serf")
-            site["db1"].do(f"polity recall {elected}")
-    await_holder(db3, elected)
-    assert [answer(db3, f"who {role}")["term"] for role in (job, unit)] == [0, 0]
-
-
 @pytest.mark.release
 def test_the_hint_for_an_agent_that_keeps_the_role_works(site):
     db1, db2, _ = site.hosts
@@ -99,16 +75,3 @@ def test_the_hint_for_an_agent_that_keeps_the_role_works(site):
     db2.do(f"echo '{setting}' >>{CONFIG}; systemctl reload polity; {recall}")
     assert answer(db1, "service add cache")["outcome"] == "running"
     assert pid(db1, "cache") == process
-
-
-@pytest.mark.release
-def test_an_agent_of_the_latest_release_also_releases_the_role(site):
-    db1, db2, _ = site.hosts
-    source = exported(LATEST, site.shared)
-    db2.install(f"{UNITS}/polity.service.d/old.conf", f"[Service]\nEnvironment=PYTHONPATH={source}\n")
-    db2.do("systemctl daemon-reload; systemctl restart polity")
-    process = start_unmanaged(site, "shop")
-    add_table(db2, "shop")
-    await_holder(db2, "shop")
-    assert answer(db1, "service add shop --timeout 40")["outcome"] == "running"
-    assert pid(db1, "shop") == process

@@ -16,7 +16,7 @@ def check_evidence_rules(first, second):
     refusal = first(f"{RESCUE} --node $(hostname) 2>&1 || true")
     assert "still has a quorum" in refusal, refusal
 
-    second("mkdir -p /etc/polity; printf '[roles.cache]\\npriority = 0\\n' >>/etc/polity/polity.toml")
+    second("mkdir -p /etc/polity; printf '[roles.cache]\\nrecall = true\\n' >>/etc/polity/polity.toml")
     second("polity agent --reload")
     second_name = second("hostname").strip()
     wait_for_output(first, "polity who cache", f"{second_name} holds cache")

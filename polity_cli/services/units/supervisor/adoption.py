@@ -91,8 +91,8 @@ class Adoption:
     def _take_from_agent(self, session: Session) -> None:
         """Move the role here if an agent has won it, and no other seat is available. Raises PolityError.
 
-        `polity service add` has waited until no agent held the role, so this one has only won a race with the
-        supervisor. A hook or an explicit candidate would keep the role, and the service would be stopped.
+        `polity service add` has checked that no agent held the role, so this one has only won a race with the
+        supervisor. It would keep the role, and the service would be stopped.
         """
         seats = seat_names(session, self._spec.role, self._spec.seats, _query_deadline())
         tenures = [session.tenure_of(seat, deadline=_query_deadline()) for seat in seats]
@@ -116,7 +116,7 @@ class Adoption:
                 return f"{seat} is paused"
             if tenure.holder not in (None, session.node):
                 if name == seat and was_won_by_failover(session, seat, tenure, _query_deadline()):
-                    continue  # that agent runs nothing, and either releases the role or loses it in `check`
+                    continue  # that agent runs nothing, and loses the role in `check`
                 return f"{tenure.holder} holds {seat}"
             active_node = node_with_work(session, name, tenure, _query_deadline())
             if active_node not in (None, session.node):
