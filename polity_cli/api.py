@@ -293,7 +293,7 @@ class Polity:
         self._check_table(role)
         spec = RunSpec(
             role,
-            BlockSpec(is_service=service),
+            BlockSpec(),
             Bounds.of(lease_s, check_s, grace_s, kill_grace_s),
             Slot(check_slot(slot)) if slot else None,
             reason=user_reason(reason),
@@ -301,6 +301,7 @@ class Polity:
             wait_for_s=inf if isinstance(wait, bool) or not wait else wait,
             takes_over=take_over,
             seats=max,
+            is_service=service,
         )
         return self._new_hold(spec, kill=kill)
 

@@ -143,7 +143,7 @@ def measure_swaps(report, swaps, spinners):
         workers = nodes.nodes[:3]
         for node in workers:
             nodes.run(
-                node, "web", "--wait", "--lease", "3", script="echo started >>service; exec sleep infinity"
+                node, "web", "--service", "--lease", "3", script="echo started >>service; exec sleep infinity"
             )
             loop = ["sh", "-c", _LOCK_LOOP, str(nodes.cluster.folder / "locks")]
             children.spawn(loop, env=node.env, stdout=DEVNULL, stderr=DEVNULL)

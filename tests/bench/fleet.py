@@ -92,7 +92,7 @@ def _stand_by(nodes):
         count = 1 if len(nodes.runs) < FEWEST_NODES else _STARTS_AT_ONCE
         group, new = new[:count], new[count:]
         for node in group:
-            nodes.run(node, "web", "--wait", "--lease", str(_LEASE_S), script=_SERVICE)
+            nodes.run(node, "web", "--service", "--lease", str(_LEASE_S), script=_SERVICE)
         wait(lambda group=group: all(map(has_arrived, group)), f"{group[0].name} to stand by")
 
 

@@ -36,7 +36,7 @@ def measure_idle_services(report, seconds):
         roles, runs, locks = [f"service-{number}" for number in range(SERVICES)], [], []
         for number, role in enumerate(roles):  # in turn: 90 starts at once would starve the holders
             for at, node in enumerate(cluster.nodes):
-                runs.append(spawn(node.env, POLITY, "run", role, "--wait", "--lease", str(_LEASE_S)))
+                runs.append(spawn(node.env, POLITY, "run", role, "--service", "--lease", str(_LEASE_S)))
                 endpoint = etcd.endpoints[(number + at) % 3]
                 lock = ("etcdctl", "--endpoints", endpoint, "lock", "--ttl", str(_LEASE_S), role)
                 locks.append(spawn({**os.environ, "ETCDCTL_API": "3"}, *lock))

@@ -45,17 +45,25 @@ def test_failover_is_the_default(job_of, words, takes_over):
         ("--wait --leave-running", "lock", 0),
         ("--wait --lease 3 --no-take-over", "lock", 30),
         ("--wait --take-over --keep-on-failure", "lock", 30),
-        ("--wait --take-over", "service", 0),
-        ("--wait --lease 3", "service", 0),
+        ("--wait --take-over", "lock", 30),
+        ("--wait --lease 3", "lock", 30),
+        ("--wait --lease 3 --linger 5", "lock", 5),
+        ("--service", "service", 0),
+        ("--service --lease 3 --no-take-over", "service", 0),
+        ("--service --wait-for 1h", "service", 0),
         ("--slot-id 7", "job", 30),
     ],
 )
-def test_only_a_run_that_asks_for_failover_is_a_service_and_does_not_linger(job_of, words, kind, linger_s):
+def test_only_a_declared_service_is_one_and_does_not_linger(job_of, words, kind, linger_s):
     spec = job_of(words)
     assert (spec.kind, spec.command.linger_s) == (kind, linger_s)
 
 
-@pytest.mark.parametrize("words", ["--wait --max 3", "--wait-for 1h --take-over", "--lease 20"])
+def test_a_service_waits_indefinitely(job_of):
+    assert job_of("--service").waits_forever
+
+
+@pytest.mark.parametrize("words", ["--wait --max 3", "--wait --take-over", "--wait --lease 20"])
 def test_any_lock_may_leave_processes_running(job_of, words):
     assert job_of(f"--leave-running {words}").command.leaves_running
 
@@ -89,11 +97,13 @@ def test_limits_and_signals_are_accepted_in_common_notations(job_of):
         ("--leave-running --slot-id 7 --retries 1", "cannot be used with --retries"),
         ("--leave-running --slot-id 7 --linger 30", "--leave-running and --linger cannot"),
         ("--leave-running --slot @daily", "cannot be used with --slot"),
-        ("--leave-running --wait --lease 3", "would start on every node"),
-        ("--leave-running --wait --take-over --max 2", "would start on every node"),
+        ("--service --leave-running", "--service cannot be used with --leave-running"),
+        ("--service --keep", "--service cannot be used with --keep,"),
+        ("--service --keep-on-failure", "--service cannot be used with --keep-on-failure"),
+        ("--service --slot-id 7", "--service cannot be used with a slot"),
         ("--keep-on-failure --keep", "--keep and --keep-on-failure cannot be used together"),
         ("--keep-on-failure --slot-id 7", "--slot-id and --keep-on-failure cannot be used together"),
-        ("--wait --lease 3 --linger 5", "--linger cannot be used for a service"),
+        ("--service --linger 5", "--service cannot be used with --linger"),
         ("--wait-for 0", "above 0"),
         ("--stop-signal HALT", "is not a signal"),
         ("--stop-signal STOP", "does not terminate a command"),

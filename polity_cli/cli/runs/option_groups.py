@@ -10,6 +10,7 @@ from polity_cli.cli.common.options import Function
 class RoleOptions(NamedTuple):
     """How the role is acquired, and whether it is released."""
 
+    service: bool
     seats: int
     wait_for: float | None
     take_over: bool | None

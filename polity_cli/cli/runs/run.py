@@ -45,7 +45,7 @@ from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSp
 
 HEADINGS = {
     "Waiting": ("--wait", "--wait-for", "--timeout", "--max", "--conflict-exit-code"),
-    "Failover": ("--lease", "--take-over", "--check", "--grace"),
+    "Failover": ("--service", "--lease", "--take-over", "--check", "--grace"),
     "Scheduled jobs": ("--slot", "--slot-id", "--retries", "--retry-delay", "--rerun", "--start-within"),
     "Stopping CMD": ("--max-runtime", "--stop-signal", "--kill-grace", "--no-new-privileges"),
     "After CMD exits": ("--keep", "--keep-on-failure", "--leave-running", "--linger"),
@@ -144,6 +144,13 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 )
 @click.argument("role")
 @click.argument("argv", metavar="CMD...", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.option(
+    "--service",
+    is_flag=True,
+    help="CMD is a server, which should always run on some node. Implies --wait. A drain or a pause stops it "
+    "instead of waiting for it, and `polity status` reports when it is down. Until `polity forget ROLE`, "
+    "--wait then means --service for ROLE.",
+)
 @click.option("--keep", is_flag=True, help="Keep ROLE after CMD exits.")
 @click.option(
     "--keep-on-failure",
@@ -300,7 +307,7 @@ def run(
     As a distributed lock, so that CMD never runs on two nodes at once:
       polity run reindex -- run-reindex
     As a service that fails over to a standby if its node dies:
-      polity run web --wait --lease 3 -- run-web
+      polity run web --service --lease 3 -- run-web
     In a crontab, so that only one node runs CMD at each scheduled time:
       polity run backup --slot '0 3 * * *' -- run-backup
 
@@ -327,14 +334,12 @@ def run(
         health_check = health_of(*health)
         spec = RunSpec(
             role,
-            CommandSpec(
-                argv, options.location.args(), process.stop_signal, leaves_running=process.leave_running
-            ),
+            _command(argv, options, process),
             bounds,
             slot,
             reason=holding.reason,
             timeout_s=options.timeout,
-            wait=options.wait or holding.wait_for is not None,
+            wait=options.wait or holding.service or holding.wait_for is not None,
             keep=keep_option is not None,
             releases_on_success=holding.keep_on_failure,
             wait_for_s=holding.wait_for or inf,
@@ -344,7 +349,9 @@ def run(
             max_runtime_s=process.max_runtime or inf,
             seats=holding.seats,
         )
-        spec = spec._replace(work=spec.command._replace(linger_s=_linger_s(process, spec)))
+        if holding.service:
+            _check_service(spec, keep_option)
+            spec = spec.as_service()
         if process.leave_running:
             _check_leave_running(spec, slots.retries)
         spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
@@ -403,14 +410,14 @@ def _check_attempts(slot: Slot | None, option: str) -> None:
     if not slot:
         raise BadInput(
             f"{option} needs --slot or --slot-id",
-            hint="only scheduled runs can be retried. To keep a service running, use --wait and --lease",
+            hint="only scheduled runs can be retried. To keep a service running, use --service",
         )
     if not slot.line:
         check_id_for_attempts(slot.name, option)
 
 
-def _linger_s(process: ProcessOptions, spec: RunSpec) -> float:
-    """Return how long background processes may outlive the command. Raises BadInput."""
+def _command(argv: tuple[str, ...], options: Options, process: ProcessOptions) -> CommandSpec:
+    """Return the command, with the rules for its background processes. Raises BadInput."""
     is_given = click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT
     if is_given and process.leave_running:
         raise BadInput(
@@ -418,13 +425,20 @@ def _linger_s(process: ProcessOptions, spec: RunSpec) -> float:
             hint="use --leave-running for a server that should keep running, or --linger for background "
             "processes that need time to finish",
         )
-    if is_given and spec.is_service:
+    command = CommandSpec(argv, options.location.args(), process.stop_signal)
+    if process.leave_running:
+        return command._replace(leaves_running=True, task_option="--leave-running")
+    return command._replace(linger_s=process.linger, task_option="--linger" if is_given else "")
+
+
+def _check_service(spec: RunSpec, keep_option: str | None) -> None:
+    """Raise BadInput if --service is combined with an option for work that finishes."""
+    if option := ("a slot" if spec.slot else keep_option or spec.command.task_option):
         raise BadInput(
-            "--linger cannot be used for a service (--wait with --lease or --take-over), because it would "
-            "delay the failover",
-            hint="omit --linger. For a task, replace --wait with a time limit, such as --wait-for 1h",
+            f"--service cannot be used with {option}, which is meant for a command that finishes",
+            hint=f"for a server, omit {option} and run CMD in the foreground. For a task, use --wait instead "
+            "of --service",
         )
-    return 0.0 if spec.is_service or process.leave_running else process.linger
 
 
 def _check_leave_running(spec: RunSpec, retries: int) -> None:
@@ -439,13 +453,6 @@ def _check_leave_running(spec: RunSpec, retries: int) -> None:
             "--leave-running cannot be used with --retries, because the processes of a failed attempt would "
             "keep running during the next one",
             hint="omit --retries, and retry within CMD if necessary",
-        )
-    if spec.is_service:
-        raise BadInput(
-            "--leave-running cannot be used for a service (--wait with --lease or --take-over), because the "
-            "server would start on every node",
-            hint="for failover, omit --leave-running and run the server in the foreground. For a rolling "
-            "restart, replace --wait with a time limit, such as --wait-for 1h",
         )
 
 

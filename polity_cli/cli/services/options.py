@@ -58,7 +58,7 @@ def with_service_definition(function: Function) -> Function:
         admission.check_definition(definition, lease, seats)
         work = ServiceSpec(definition.text)
         spec = RunSpec(role or "", work, Bounds.of_lease(lease), wait=True, takes_over=True, health=health)
-        spec = spec._replace(seats=seats, prefer=definition.prefer or "")
+        spec = spec._replace(seats=seats, prefer=definition.prefer or "", is_service=True)
         return function(spec=spec, definition=definition, **given)
 
     return add_options(

@@ -34,7 +34,7 @@ _MIN_NODES = 3
 _MAX_NODES = 50
 _WAIT_LIMIT_S = 60
 """How long the tour waits for the agents to start, or for a line of output from a service."""
-_SERVICE = "run web --wait --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
+_SERVICE = "run web --service --lease 3 -- sh -c 'echo serving in term $POLITY_TERM; exec sleep 1d'"
 
 
 @click.command(
@@ -221,7 +221,7 @@ class Tour:
         self.show(holder.node, "who web --timeout 2", expect=5)
         self.say("\nThe crashed nodes restart and read their votes from disk. The quorum is back:")
         cluster.heal(timeout_s=_WAIT_LIMIT_S)
-        self.show(cluster.nodes[1], "run web --wait --lease 3 -- echo serving again", expect=0)
+        self.show(cluster.nodes[1], "run web --service --lease 3 -- echo serving again", expect=0)
 
     def wait(self, cluster: DevCluster, address: str) -> None:
         """Leave the cluster to the user until Ctrl-C."""

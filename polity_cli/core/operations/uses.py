@@ -57,6 +57,14 @@ def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger:
     return use is not None and use.kind is not Kind.LOCK
 
 
+def is_service(session: Session, role: str, deadline: Deadline) -> bool:
+    """Return whether a role is recorded as a service. A voter rarely has to ask. Raises PolityError."""
+    if not _may_have_record(session, role, deadline, Kind.SERVICE):
+        return False
+    use = read(session, role, deadline, trust_ledger=False)
+    return use is not None and use.kind is Kind.SERVICE
+
+
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
     """Call `Session.forget`, and deactivate the role's use record so that the name can be reused."""
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
@@ -85,11 +93,11 @@ def _toggle(session: Session, records: Mapping[str, Tenure], deadline: Deadline)
             raise NoQuorum(f"no answer from {', '.join(outcome.silent) or 'a quorum'}")
 
 
-def _may_have_record(session: Session, role: str, deadline: Deadline) -> bool:
-    """Return False if this node's ledger shows that the role has no record, so that no query is needed."""
+def _may_have_record(session: Session, role: str, deadline: Deadline, kind: str = "") -> bool:
+    """Return False if this node's ledger shows that the role has no such record, which saves a query."""
     if not has_voting_ledger(session, deadline):
         return True
-    stem = uses.stem_of(role)
+    stem = uses.stem_of(role) + kind
     following = session.ledger_reader.read(lambda ledger: ledger.roles(stem, limit=1), None)
     return following is None or any(name.startswith(stem) for name in following)
 

@@ -126,13 +126,12 @@ class CommandSpec(NamedTuple):
     """How long background processes may keep running under the role after the command exits."""
     leaves_running: bool = False
     """Whether background processes are spared if the command exits by itself."""
+    task_option: str = ""
+    """An option that the user gave for background processes, which a service cannot have."""
 
 
 class BlockSpec(NamedTuple):
     """A block of Python in this process, which it cannot outlive."""
-
-    is_service: bool = False
-    """Whether the block should always be running on some node. Its other options do not imply this."""
 
 
 class ServiceSpec(NamedTuple):
@@ -204,28 +203,18 @@ class RunSpec(NamedTuple):
     """Whether `keep` applies only if the work fails or is interrupted."""
     takes_over_by_default: bool = False
     """Whether `takes_over` is set although no option of the command has asked for it."""
+    is_service: bool = False
+    """Whether the work should always be running on some node. No other option implies this."""
 
     @property
     def kind(self) -> Kind:
-        """Whether the run is a job, a service or a lock. No other code derives this from the options.
-
-        A waiting block is a lock unless it is declared as a service, because most blocks protect a short
-        piece of work. A waiting command is declared as one by an option that asks for failover.
-        """
         if self.slot:
             return Kind.JOB
-        if isinstance(self.work, BlockSpec):
-            return Kind.SERVICE if self.work.is_service else Kind.LOCK
-        asks_for_failover = self.takes_over and not self.takes_over_by_default
-        return Kind.SERVICE if self.waits_forever and asks_for_failover and not self.keep else Kind.LOCK
+        return Kind.SERVICE if self.is_service else Kind.LOCK
 
     @property
     def is_job(self) -> bool:
         return self.kind is Kind.JOB
-
-    @property
-    def is_service(self) -> bool:
-        return self.kind is Kind.SERVICE
 
     @property
     def is_block(self) -> bool:
@@ -237,10 +226,19 @@ class RunSpec(NamedTuple):
         return self.wait and self.wait_for_s == inf
 
     @property
+    def may_be_service(self) -> bool:
+        """Whether this lock becomes a service if its role is recorded as one. A kept role cannot move."""
+        return self.kind is Kind.LOCK and self.waits_forever and not (self.is_block or self.keep)
+
+    @property
     def command(self) -> CommandSpec:
         """The work, for code that only ever handles commands."""
         assert isinstance(self.work, CommandSpec)
         return self.work
+
+    def as_service(self) -> "RunSpec":
+        """Return this command as a service. Waiting for its background processes would delay a failover."""
+        return self._replace(work=self.command._replace(linger_s=0.0), is_service=True)
 
     @property
     def has_retries(self) -> bool:

@@ -1,14 +1,32 @@
 """Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
-from polity_cli.errors import PolityError
+from polity_cli.errors import BadInput, PolityError
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+
+
+class RecordedAsService(BadInput):
+    """A command has to start over as a service. The user sees this only if its options prevent that."""
+
+
+def check_recorded_kind(session: Session, role: str, spec: RunSpec, deadline: Deadline) -> None:
+    """Raise RecordedAsService if a lock command waits indefinitely for a service's role.
+
+    Drains, pauses and the status go by the record, so the run must agree with them. Raises PolityError.
+    """
+    if spec.may_be_service and uses.is_service(session, role, deadline):
+        raise RecordedAsService(
+            f"{role} is recorded as a service, so --wait means --service",
+            hint=f"a service cannot have {spec.command.task_option}. If {role} is only a lock, run `polity "
+            f"forget {shell_word(role)}`. Otherwise, replace --wait with a time limit, such as --wait-for 1h",
+        )
 
 
 def use_of(spec: RunSpec) -> RoleUse | None:

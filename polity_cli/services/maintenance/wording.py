@@ -6,10 +6,7 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.hints import WAIT_LONGER, Hint
 
 LOCK_MAY_FINISH = "and is allowed to finish as a lock"
-HOW_TO_MARK_A_SERVER = (
-    "A server never finishes, so mark it with `service=True` in Python, or run it with `--wait` and "
-    "`--lease`, and without `--wait-for` or `--keep`"
-)
+HOW_TO_MARK_A_SERVER = "A server never finishes, so mark it with `--service`, or `service=True` in Python"
 
 
 class EvacuationWording(NamedTuple):

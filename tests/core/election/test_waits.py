@@ -41,7 +41,7 @@ def test_a_lock_waits_for_its_agent_only_until_it_has_won(three):
 
 
 def test_the_standby_of_a_service_does_not_wait_for_its_agent(three):
-    acquire(three, wait=True, takes_over=True)
+    acquire(three, wait=True, is_service=True)
     assert not three.patient
 
 

@@ -36,7 +36,7 @@ def at_work(cluster: DevCluster) -> Iterator[None]:
     with ExitStack() as runs:
         runs.enter_context(db2.popen("run", "backup", "--slot", "0 3 * * *", *FOREVER))
         for node in (db1, db2, db3):
-            runs.enter_context(node.popen("run", "web", "--wait", "--lease", "20", *FOREVER))
+            runs.enter_context(node.popen("run", "web", "--service", "--lease", "20", *FOREVER))
             wait_for(lambda: db1.polity("who", "web").returncode == 0, 30, "a holder of web")
         wait_for(lambda: len(row_of(db1, "web").get("waiting") or ()) == 2, 60, "two standbys")
         yield

@@ -26,7 +26,8 @@ class Workload(ExitStack):
         self.callback(self._check)
 
     def start(self, node, role, *options):
-        words = (role, "--wait", *(options or ("--lease", "20")), "--", "sh", "-c", _SERVE, str(self.folder))
+        kind = () if {"--wait", "--wait-for"} & set(options) else ("--service",)
+        words = (role, *kind, *(options or ("--lease", "20")), "--", "sh", "-c", _SERVE, str(self.folder))
         return self.enter_context(running(node, *words))
 
     def serve(self, node, role, *options):

@@ -4,7 +4,7 @@ import re
 
 from polity_cli.devcluster import wait_for
 
-SERVICE = ("run", "web", "--wait", "--lease", "5", "--")
+SERVICE = ("run", "web", "--service", "--lease", "5", "--")
 
 
 class Inbox:

@@ -187,7 +187,7 @@ def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_pat
     assert "--leave-running does not apply" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.parametrize("options", [(), ("--wait", "--take-over")], ids=["lock", "service"])
+@pytest.mark.parametrize("options", [(), ("--service")], ids=["lock", "service"])
 def test_servers_are_stopped_by_default_and_only_a_lock_suggests_the_option(start, role, tmp_path, options):
     daemon = "setsid sleep 600 & echo $! >daemon"
     assert start("run", role, *options, "sh", "-c", daemon).wait(TIMEOUT_S) == 0

@@ -162,7 +162,7 @@ def test_standbys_take_over_from_a_lost_holder_and_from_one_that_lost_its_quorum
 
     def service(node, role):
         script = f"echo $$ >{tmp_path}/{role}-{node.name}; exec sleep 600"
-        return running(node, role, "--wait", "--lease", "10", "--", "sh", "-c", script)
+        return running(node, role, "--service", "--lease", "10", "--", "sh", "-c", script)
 
     with ExitStack() as services:
         for node, role in ((n2, "web"), (n5, "api")):

@@ -21,7 +21,7 @@ def test_a_service_that_is_unhealthy_on_all_nodes_backs_off_and_recovers(cluster
     nodes = bootstrapped(cluster(3, voters="agent"))
     sick, well, report = tmp_path / "sick", tmp_path / "well", tmp_path / "report"
     check = f"if [ -e {sick} ]; then echo $POLITY_NODE is full; exit 1; fi; echo $POLITY_TERM >{well}"
-    run = [sys.executable, "-m", "polity_cli", "run", "web", "--wait", "--lease", "10", "--report", report]
+    run = [sys.executable, "-m", "polity_cli", "run", "web", "--service", "--lease", "10", "--report", report]
     run += ["--health-cmd", check, "--health-interval", "0.1", "--health-retries", "2", "--", "sleep", "600"]
 
     def output():

@@ -64,7 +64,7 @@ def nodes(shared_cluster, options):
 @contextmanager
 def service(node, role, pid, *options):
     command = ("sh", "-c", f"echo $$ >{pid}; exec sleep 600")
-    with running(node, role, "--wait", "--lease", str(LEASE_S), *options, "--", *command) as run:
+    with running(node, role, "--service", "--lease", str(LEASE_S), *options, "--", *command) as run:
         yield run
 
 

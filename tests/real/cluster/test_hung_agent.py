@@ -31,7 +31,7 @@ def _standbys(node):
 
 def test_a_standby_notices_that_its_agent_hangs_and_takes_over(cluster, tmp_path):
     n1, n2, _ = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2").nodes
-    service = "web", "--wait", "--lease", "6"
+    service = "web", "--service", "--lease", "6"
     with running(n1, *service, "--", "sh", "-c", f"echo $$ >{tmp_path}/pid; exec sleep 600") as holder:
         pid_in(tmp_path / "pid")
         with running(n2, *service, "--", "echo", "ran") as standby:

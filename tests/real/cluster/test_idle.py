@@ -11,7 +11,7 @@ from tests.support.sessions import session_on
 @pytest.mark.release
 def test_a_transfer_to_a_node_without_a_standby_is_refused_and_is_reported_if_forced(cluster, tmp_path):
     n1, n2, n3 = bootstrapped(cluster(3, voters="agent")).nodes
-    line = ("web", "--wait", "--lease", "5", "--", "sh", "-c")
+    line = ("web", "--service", "--lease", "5", "--", "sh", "-c")
 
     def warnings():
         return [found["text"] for found in ask(n3, "doctor").data["findings"] if found["check"] == "roles"]
@@ -41,7 +41,7 @@ def test_an_ineligible_standby_reports_why_and_does_not_leave_the_service_down(c
     n1, n2, n3 = bootstrapped(cluster(3, voters="agent")).nodes
     config = tmp_path / "unfit.toml"
     config.write_text('[roles.web]\nonly_if = "echo disk full; false"\n')
-    line = ("--wait", "--lease", "5", "--", "sh", "-c")
+    line = ("--service", "--lease", "5", "--", "sh", "-c")
 
     def standbys():
         return [(it["standbys"], it["unfit"]) for it in ask(n3, "status").data["work"]["services"]]

@@ -67,13 +67,13 @@ def test_one_command_moves_the_vote_and_the_service_and_waits_for_the_job(nodes,
 @pytest.mark.release
 def test_a_service_that_fails_elsewhere_cancels_the_leave(nodes):
     n1, n2, *_ = nodes
-    with running(n1, "web", "--wait", "--take-over", "--", "sleep", "600") as first:
+    with running(n1, "web", "--service", "--", "sleep", "600") as first:
         wait_for(lambda: ask(n2, "who", "web").data["holder"] == "n1", TIMEOUT_S, "the service")
-        with running(n2, "web", "--wait", "--take-over", "--", "sh", "-c", "sleep 3; exit 1"):
+        with running(n2, "web", "--service", "--", "sh", "-c", "sleep 3; exit 1"):
             wait_for(lambda: ask(n1, "who", "web").data["waiting"] == ["n2"], TIMEOUT_S, "the standby")
             with n1.popen("leave", "--drain") as leave:
                 end(first)
-                with running(n1, "web", "--wait", "--take-over", "--", "sleep", "600"):
+                with running(n1, "web", "--service", "--", "sleep", "600"):
                     code, _, error = end(leave, TIMEOUT_S)
     assert (code, "was cancelled" in error, "web is up again on n1" in error) == (NO, True, True), error
     wait_for_voters(n2, "n1 n2 n3 n4")

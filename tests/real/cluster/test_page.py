@@ -179,7 +179,7 @@ def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
             assert "term 3 · the previous command ended with 1" in changes
 
             for node in nodes.nodes:
-                node.polity("run", "api", "--wait", "--lease", "10", "--", "false")
+                node.polity("run", "api", "--service", "--lease", "10", "--", "false")
             look_when(f"{cells('api')}.state?.startsWith('keeps failing')", "bad-deploy")
             assert browser.run(text_of("#headline")) == "Work is not being done: api."
             assert "on db1, db2, db3: the command ended with 1" in browser.run(text_of("#problems"))
@@ -238,7 +238,7 @@ def test_the_page_shows_drains_and_pauses_with_their_reasons(nodes, url, tmp_pat
 @pytest.mark.release
 def test_the_page_shows_a_pin_with_its_reason(nodes, url, tmp_path):
     with nodes["n1"].popen(
-        "run", "db", "--wait", "--lease", "30", "--", "sh", "-c", "echo; exec sleep 600"
+        "run", "db", "--service", "--lease", "30", "--", "sh", "-c", "echo; exec sleep 600"
     ) as run:
         run.stdout.readline()
         with open_session(settings.load(environ=nodes["n1"].env)) as session, session.changing_work_locks():

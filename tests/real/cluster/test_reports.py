@@ -97,7 +97,7 @@ def test_a_node_whose_agent_is_dead_reports_the_same_status_as_the_others(cluste
 
 def test_a_drain_brings_back_a_service_that_its_standby_cannot_start(cluster, tmp_path):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
-    broken = "web", "--wait", "--lease", "20", "--", "sh", "-c", "exit 9"
+    broken = "web", "--service", "--lease", "20", "--", "sh", "-c", "exit 9"
     with Workload(tmp_path, n3) as work:
         first = work.serve(n1, "web")
         work.enter_context(running(n2, *broken))

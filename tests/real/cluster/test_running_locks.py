@@ -28,7 +28,9 @@ def queued(polity, role):
         return [place.node for place in queue_of(session, role, deadline=Deadline(5)).places]
 
 
-@pytest.mark.parametrize("options", [(), ("--wait",), ("--wait", "--keep-on-failure")], ids=" ".join)
+@pytest.mark.parametrize(
+    "options", [(), ("--wait", "--lease", "20"), ("--wait", "--keep-on-failure")], ids=" ".join
+)
 def test_a_drain_lets_a_task_finish_that_others_wait_for(cluster, tmp_path, options):
     n1, n2, n3 = configured(cluster, tmp_path).nodes
     with Workload(tmp_path, n3) as work:
@@ -126,7 +128,7 @@ def test_a_drain_explains_a_lock_and_asks_for_no_standby(nodes, polities, role):
             polities[2].undrain(n1.name)
     at_once, error = (line for line in stderr.splitlines() if "allowed to finish as a lock" in line)
     assert at_once.startswith("polity: waiting:")
-    assert all("`service=True`" in line and "`--wait` and `--lease`" in line for line in (at_once, error))
+    assert all("`service=True`" in line and "`--service`" in line for line in (at_once, error))
     assert "standby" not in stderr.replace(role, "")
 
 

@@ -34,7 +34,7 @@ def test_a_service_that_crashed_everywhere_is_distinguished_from_a_finished_job(
     assert states(first) == (0, well)
 
     for node in nodes:
-        assert run_on(node, "run", "web", "--wait", "--lease", "10", "--", "false").returncode == 1
+        assert run_on(node, "run", "web", "--service", "--lease", "10", "--", "false").returncode == 1
     for options in ((), ("--state-dir", str(tmp_path))):  # the second finds neither ledger nor agent
         assert states(others[0], *options) == (3, well | {"web": "crashing"})
     with first.popen("status", "--watch") as watching:

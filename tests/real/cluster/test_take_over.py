@@ -55,7 +55,7 @@ def test_a_nightly_job_runs_the_night_after_its_node_died(cluster, tmp_path, vot
 @pytest.mark.slow
 def test_a_change_of_the_voters_does_not_make_a_service_wait_for_another_roles_lease(cluster, tmp_path):
     n1, n2, n3 = bootstrapped(cluster(3, voters="agent"), "--min-votes", "2").nodes
-    service = ("web", "--wait", "--lease", "10", "--")
+    service = ("web", "--service", "--lease", "10", "--")
     with ExitStack() as stack:
         nightly = stack.enter_context(running(n2, "nightly", "--lease", "3600", *clock(tmp_path / "nightly")))
         stack.callback(cut_power, n2, [nightly])

@@ -221,7 +221,7 @@ def test_a_cluster_works_with_the_versions_of_ubuntu_24_04(
         assert polity(n2, *job) == "done\n"
         assert polity(n3, *job, code=3) == ""
 
-        service = (programs / "polity", "run", "web", "--wait", "--lease", "3", "--", "sleep", "120")
+        service = (programs / "polity", "run", "web", "--service", "--lease", "3", "--", "sleep", "120")
         with subprocess.Popen(service, env=n1.env) as holder:
             try:
                 assert json.loads(wait_for(lambda: get(n1, "/role/web"), 30, "a 200"))["holder"] == "n1"

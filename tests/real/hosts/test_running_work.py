@@ -131,7 +131,7 @@ def test_a_planned_stop_gets_its_time_unless_a_standby_ignores_the_lock(site):
     running(site, "slow", not_on=db1)
     assert "killed" not in db3.do("polity log slow")
     db1.do("polity service remove slow")
-    db3.do("systemd-run --unit=rival polity run slow --wait --lease 4 -- sleep 600")
+    db3.do("systemd-run --unit=rival polity run slow --service --lease 4 -- sleep 600")
     wait_until_standing_by(db3, "slow")
     assert "db3 might ignore the pin and start it" in answer(db1, "pin slow")["error"]
     db3.do("polity recall slow")

@@ -26,7 +26,7 @@ def test_a_service_moves_between_the_servers_while_the_witness_only_votes(new_si
 
         wait_for(is_so, 60, f"{holder} to hold the role, with the standbys {waiting}")
 
-    service = "systemd-run --unit=web -p Restart=always polity run web --wait --lease 5 -- sleep infinity"
+    service = "systemd-run --unit=web -p Restart=always polity run web --service --lease 5 -- sleep infinity"
     db1.do(service)
     wait_until("db1")
     db2.do(service)

@@ -1,4 +1,4 @@
-"""A service under `polity run --wait --lease 2` on three hosts, whose holder loses power or its network."""
+"""`polity run --service --lease 2` on three hosts, whose holder loses power or its network."""
 
 import random
 import time
@@ -24,7 +24,9 @@ def service(folder, lease_s=LEASE_S):
     """Starts the hosts and their runs, without any configuration. Yields the runs."""
     with (
         NetCluster(len(HOSTS)) as cluster,
-        SupervisedRuns(cluster, folder, {ROLE: HOSTS}, ("--lease", str(lease_s)), guarded=False) as runs,
+        SupervisedRuns(
+            cluster, folder, {ROLE: HOSTS}, ("--service", "--lease", str(lease_s)), guarded=False
+        ) as runs,
     ):
         assert cluster["n1"].polity("found", "--expect", "3", "--min-votes", "2", "--wait").returncode == OK
         try:

@@ -46,7 +46,7 @@ POSTS = {"job": ("n1", "n2", "n3"), "chore": ("n3", "n4", "n5")}
 PERIODS_S = {"hourly": 20.0, "nightly": 50.0}
 """No fault lasts so long, so each node is up at some time of each slot."""
 BOUNDS = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
-SHORT_LEASE = ("--lease", "2")
+SHORT_LEASE = ("--service", "--lease", "2")
 OLD_NODE = "n2"
 """Its agent and its runs are those of the latest release."""
 OLD_RUNS_NODE = "n5"

@@ -72,7 +72,7 @@ def test_a_container_gives_up_its_vote_although_its_service_has_no_standby(site_
     at_once(Container.start, others)
     wait_for_voters(others[0], others)
     Container.start(
-        db4, PATIENT, command="polity run web --wait --take-over -- sh -c 'echo up >/run/web; exec sleep 600'"
+        db4, PATIENT, command="polity run web --service -- sh -c 'echo up >/run/web; exec sleep 600'"
     )
     wait_for_voters(db4, hosts)
     wait_for(lambda: db4.read("/run/web"), LIMIT_S, "the service to start")
@@ -105,9 +105,7 @@ def test_an_instance_tries_again_after_a_refusal(site_of):
     db1, *_, db4 = hosts = site_of(4).hosts
     at_once(lambda host: Instance.start(host, PATIENT), hosts)
     wait_for_voters(db1, hosts)
-    db4.do(
-        "systemd-run -u web polity run web --wait --take-over -- sh -c 'echo up >/run/web; exec sleep 600'"
-    )
+    db4.do("systemd-run -u web polity run web --service -- sh -c 'echo up >/run/web; exec sleep 600'")
     wait_for(lambda: db4.read("/run/web"), LIMIT_S, "the service to start")
     db4.do("systemctl stop --no-block polity")
     wait_for(lambda: "web has no standby" in db4.log(), LIMIT_S, "the refusal")

@@ -152,7 +152,7 @@ def test_the_application_gets_its_signal_although_the_leave_cannot_finish(site_o
 @pytest.mark.parametrize(
     "options",
     [
-        pytest.param("--wait --take-over", id="service"),
+        pytest.param("--service", id="service"),
         pytest.param("--wait", id="lock", marks=pytest.mark.release),
     ],
 )

@@ -407,5 +407,5 @@ def test_the_stop_signal_replaces_sigterm_even_if_polity_ignores_it(tmp_path: Pa
 @pytest.mark.parametrize(("is_service", "code"), [(True, None), (False, 0)])
 def test_a_server_that_detaches_has_not_finished_its_service(tmp_path: Path, is_service, code) -> None:
     runner = make_runner(tmp_path, "/bin/sh", "-c", "sleep 60 &")
-    runner._held = runner._held._replace(spec=runner._held.spec._replace(wait=is_service, takes_over=True))
+    runner._held = runner._held._replace(spec=runner._held.spec._replace(is_service=is_service))
     assert run(runner).own_code == code

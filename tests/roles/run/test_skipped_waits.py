@@ -282,8 +282,8 @@ def test_the_next_holder_waits_exactly_if_earlier_work_may_be_running(cluster, s
 
 
 BUGS = [
-    ("drained", permission._release_if_drained_or_paused, "held.tenure.released", "True"),
-    ("drained after a release", permission._release_if_drained_or_paused, "held.tenure.released", "False"),
+    ("drained", permission._release_unless_permitted, "held.tenure.released", "True"),
+    ("drained after a release", permission._release_unless_permitted, "held.tenure.released", "False"),
     ("gives up", Releaser.release_unused, "self._progress.is_free", "True"),
     ("ineligible", earlier_work._poll, "polls += 1", "_release_if_unfit(attempt, held)"),
     ("moved", UnfitStandby._vacate_seat, "reason=", "released=True, reason="),

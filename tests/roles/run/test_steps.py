@@ -140,7 +140,7 @@ def test_a_job_that_is_abandoned_after_its_confirmation_leaves_the_slot_free(clu
 
 
 @pytest.mark.parametrize(
-    ("options", "code"), [({}, None), ({"slot": Slot("7")}, 0), ({"wait": True, "takes_over": True}, 0)]
+    ("options", "code"), [({}, None), ({"slot": Slot("7")}, 0), ({"is_service": True}, 0)]
 )
 def test_only_a_job_or_a_service_records_its_exit_code(cluster, work, monkeypatch, options, code):
     monkeypatch.setattr(HeldRole, "release", release := create_autospec(HeldRole.release))

@@ -217,7 +217,7 @@ def test_a_standby_survives_a_full_disk(cluster, monkeypatch):
         write(lock, role, term)
 
     monkeypatch.setattr(RunLock, "write", write_unless_full)
-    assert acquire(cluster, SERVICE._replace(wait_for_s=inf)).confirmed_s >= 20
+    assert acquire(cluster, SERVICE._replace(is_service=True, wait_for_s=inf)).confirmed_s >= 20
 
 
 def test_a_role_acquired_with_keep_is_not_marked_as_leased(cluster):
@@ -347,7 +347,7 @@ def unfit_for(cluster, seconds, tmp_path, node="n1"):
     cluster.at(1.0, sick.touch)
     cluster.at(seconds, sick.unlink)
     check = ("/bin/sh", "-c", f"echo disk full; test ! -e {sick}")
-    return acquire(cluster, SERVICE._replace(wait_for_s=float("inf")), node, only_if=check)
+    return acquire(cluster, SERVICE._replace(is_service=True, wait_for_s=inf), node, only_if=check)
 
 
 @pytest.mark.parametrize(("node", "at_s"), [("n1", 2.0), ("n1", 13.0), ("n4", 13.0)])
@@ -361,7 +361,7 @@ def test_an_ineligible_standby_releases_a_role_that_is_transferred_to_it(cluster
 
 def test_all_nodes_know_why_a_standby_is_ineligible_until_it_recovers(cluster, tmp_path):
     n2, seen = n2_holds(cluster, lease_s=40), []
-    record_use(n2, "job", SERVICE._replace(wait_for_s=float("inf")), n2.who("job").tenure, 5)
+    record_use(n2, "job", SERVICE._replace(is_service=True, wait_for_s=inf), n2.who("job").tenure, 5)
 
     def look():
         for session in map(cluster.session, ("n3", "n4")):
@@ -383,7 +383,7 @@ def test_an_ineligible_standby_publishes_its_reason_rarely_and_withdraws_it_on_e
     client = Client(cluster.settings("n1")._replace(roles=(policy,)))
     frontend.report = Mock()
     with pytest.raises(PolityError):
-        Run(SERVICE._replace(wait_for_s=float("inf")), Mock(), client, frontend).acquire()
+        Run(SERVICE._replace(is_service=True, wait_for_s=inf), Mock(), client, frontend).acquire()
     assert [it.lasts_s for it in asked if isinstance(it, m.Renew)] == [90, 90, 0]
     assert frontend.report.call_count == 1, "although the output differs each time"
 
@@ -392,7 +392,7 @@ def test_a_service_that_an_elected_node_locks_out_is_recorded(cluster):
     n2, seen = n2_holds(cluster, leased=False), []
     cluster.at(5.0, lambda: seen.append(uses_in(n2.holders())["job"].kind))
     cluster.at(6.0, n2.recall, "job")
-    acquire(cluster, SERVICE._replace(wait_for_s=float("inf")))
+    acquire(cluster, SERVICE._replace(is_service=True, wait_for_s=inf))
     assert seen == [Kind.SERVICE]
 
 

@@ -1,7 +1,5 @@
 """The record of what a role is for, in a simulated cluster whose n4 does not vote."""
 
-from math import inf
-
 import pytest
 
 from polity_cli.core.consensus.operation import Purpose
@@ -13,7 +11,7 @@ from polity_cli.roles.run.use import record_use, use_of
 from polity_cli.system.clock import Deadline
 
 LOCK = RunSpec("web", CommandSpec(("true",)))
-SERVICE = LOCK._replace(wait=True, takes_over=True)
+SERVICE = LOCK._replace(wait=True, takes_over=True, is_service=True)
 NIGHTLY = LOCK._replace(slot=Slot("2026-01-01T03:00Z", "0  3 * * *"))
 
 
@@ -42,13 +40,9 @@ def recorded(cluster, node="n2"):
         (LOCK, None),
         (LOCK._replace(seats=3), RoleUse(Kind.LOCK, 3)),
         (SERVICE._replace(seats=2), RoleUse(Kind.SERVICE, 2)),
-        (SERVICE._replace(wait_for_s=60), None),
-        (SERVICE._replace(takes_over=False), None),
-        (SERVICE._replace(work=BlockSpec(), wait_for_s=inf), None),
-        (SERVICE._replace(work=BlockSpec(is_service=True), seats=2), RoleUse(Kind.SERVICE, 2)),
-        (SERVICE._replace(work=BlockSpec(), seats=2), None),
-        (SERVICE._replace(wait=False), None),
-        (SERVICE._replace(keep=True), None),
+        (SERVICE._replace(is_service=False), None),
+        (SERVICE._replace(work=BlockSpec(), seats=2), RoleUse(Kind.SERVICE, 2)),
+        (LOCK._replace(work=BlockSpec(), seats=2), None),
         (NIGHTLY, RoleUse(Kind.JOB, 1, "0 3 * * *", "Europe/Berlin")),
         (NIGHTLY._replace(slot=Slot(NIGHTLY.slot.name)), RoleUse(Kind.JOB)),
     ],

@@ -14,6 +14,7 @@ from polity_cli.roles.run.reasons import NOT_STARTED
 from polity_cli.roles.run.slots.clocks import future_slot
 from polity_cli.roles.run.stages import Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s
+from polity_cli.roles.run.use import RecordedAsService, check_recorded_kind
 from polity_cli.system.clock import Deadline
 
 
@@ -21,22 +22,23 @@ def check_permitted(attempt: Attempt, won: Won) -> Permitted:
     """Check the node, the role and the slot. Raises PolityError."""
     run, session, held = attempt.run, attempt.session, won.held
     with attempt.turn(held):
-        _release_if_drained_or_paused(run, session, held)
+        _release_unless_permitted(run, session, held)
         run.catch_up.after_winning(session, run.progress.role, held.tenure)
         _check_clock(run, session, held)
         permitted = run.progress.stage = Permitted(held)
     return permitted
 
 
-def _release_if_drained_or_paused(run: RunParts, session: Session, held: HeldRole) -> None:
-    """Release the role and raise an error if the node is drained or the role is paused."""
+def _release_unless_permitted(run: RunParts, session: Session, held: HeldRole) -> None:
+    """Release the role and raise an error if the node is drained, or the role is paused or a service's."""
     role = run.progress.role
     deadline = Deadline(held.spec.query_timeout_s)
     try:
         run.checks.check_undrained(session, role, deadline, must_ask=True)
         if held.spec.seat != 1:  # a pause occupies seat 1
             check_unpaused(session, role, deadline)
-    except (Drained, Paused) as error:
+        check_recorded_kind(session, role, held.spec, deadline)
+    except (Drained, Paused, RecordedAsService) as error:
         # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a failure.
         reason = NOT_STARTED if held.spec.is_job else f"{NOT_STARTED}: {error}"
         run.releaser.before_start(held, reason, released=run.progress.is_free or held.tenure.released)

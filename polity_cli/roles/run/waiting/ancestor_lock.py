@@ -18,7 +18,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.errors import Busy
 from polity_cli.hints import Hint
 from polity_cli.roles.run.run_locks import is_locked_by
-from polity_cli.roles.run.spec import BlockSpec, RunSpec
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.waiting.queue import own_address
 from polity_cli.roles.run.waiting.seats import SeatState
 from polity_cli.system.clock import Deadline
@@ -88,7 +88,7 @@ def _is_python_worker(spec: RunSpec) -> bool:
     multiprocessing = sys.modules.get("multiprocessing")
     is_spawned = multiprocessing is not None and multiprocessing.parent_process() is not None
     is_forked = bool(stat_field(os.getpid(), 9) & _FORKED_WITHOUT_EXEC)
-    return isinstance(spec.work, BlockSpec) and (spec.work.is_service or is_spawned or is_forked)
+    return spec.is_block and (spec.is_service or is_spawned or is_forked)
 
 
 def _passes_through_command(lineage: Sequence[int]) -> bool:

@@ -47,7 +47,7 @@ def check_systemd(*, as_root: bool) -> None:
     if not systemd.is_running() or cgroup.mount() is None:
         raise Unfit(
             "this machine is not running systemd",
-            hint="have your service manager start `polity run ROLE --wait --lease 10 -- COMMAND`",
+            hint="have your service manager start `polity run ROLE --service --lease 10 -- COMMAND`",
         )
     if as_root and os.geteuid():
         raise Unfit("only root can change systemd's units", hint="run it with sudo")

@@ -146,7 +146,7 @@ class Maintenance(Simulation):
 
     def _run_of_block(self, spec: RunSpec, *arguments) -> lifecycle.Run:
         """Pass `service=True` for the service, and do what `Hold` does for a block inside a block."""
-        spec = spec._replace(work=BlockSpec(is_service=spec.role == SERVICE and not spec.is_job))
+        spec = spec._replace(work=BlockSpec(), is_service=spec.role == SERVICE and not spec.is_job)
         step = self.steps.get(current().name)
         if step is not None and isinstance(step.outer, block.Block):
             return lifecycle.Run(spec, *arguments, is_nested=step.outer.may_work)

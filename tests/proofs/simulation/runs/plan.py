@@ -89,6 +89,13 @@ class RunPlan(NamedTuple):
     releases_on_success: bool = False
     takes_over_by_default: bool = False
 
+    @property
+    def is_service(self) -> bool:
+        """The plans pass --service for each command that waits indefinitely and asks for failover."""
+        asks_for_failover = self.takes_over and not self.takes_over_by_default
+        is_task = self.slot or self.keep or self.is_block
+        return self.wait and self.wait_for_s == inf and asks_for_failover and not is_task
+
 
 class Kind(Enum):
     """What happens at a node. Some kinds also need `to`, as their texts say."""

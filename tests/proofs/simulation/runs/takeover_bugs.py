@@ -48,7 +48,7 @@ def _breaks(bug: Bug, promise: str, schedule: Schedule) -> Callable[[Callable[[P
 
 
 def service(at_s: float, node: str, lease_s: int = 10, **rest: object) -> RunPlan:
-    """`polity run --wait --lease N`, with a command that ignores TERM."""
+    """`polity run --service --lease N`, with a command that ignores TERM."""
     plan = RunPlan(at_s, node, 60.0, 60.0, wait=True, takes_over=True, bounds=Bounds.of_lease(lease_s))
     return plan._replace(**rest)
 

@@ -48,7 +48,9 @@ class Machine:
         """Those of the stored line, which the next program reads."""
         bounds = Bounds.of_lease(script.lease_s)
         service = ServiceSpec("db.service")
-        self.spec = RunSpec(ROLE, service, bounds, wait=True, takes_over=True, health=script.health)
+        self.spec = RunSpec(
+            ROLE, service, bounds, wait=True, takes_over=True, health=script.health, is_service=True
+        )
         self.service = _Service("db.service")
         self.service.runtime_folder = f"{world.environment.folder}/run-{node}/db"
         self.change = None
