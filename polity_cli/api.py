@@ -482,15 +482,14 @@ class Polity:
         Args:
             to: The target node.
             force: Transfer a service, job or lock even if the target is not a standby for it. Nothing then
-                runs until its program starts there.
-            wait_for_jobs: Wait for running `--with` jobs instead of interrupting them and logging their
-                names.
+                runs until its program starts there. Running `--with` jobs are interrupted.
+            wait_for_jobs: Wait for running `--with` jobs instead of refusing.
             until_up: Wait until the service has been up on the target for 5 seconds.
 
         Returns:
             A future for the new tenure. Besides the errors of a recall, it raises `Drained` if the target is
-            drained, `BadInput` if the target is not alive or is refused, and `StillWorking` if a wait times
-            out or the service fails on the target.
+            drained, `BadInput` if the target is not alive or is refused, and `StillWorking` if a `--with`
+            job is running, a wait times out or the service fails on the target.
         """
         request = TransferRequest(
             to,
@@ -634,7 +633,13 @@ class Polity:
             return undrain(session, node, user_reason(reason), Deadline(timeout_s))[1]
 
     def pause(
-        self, role: str, *, reason: str = "", force: bool = False, timeout_s: float = TIMEOUT_S
+        self,
+        role: str,
+        *,
+        reason: str = "",
+        force: bool = False,
+        wait_for_jobs: bool = False,
+        timeout_s: float = TIMEOUT_S,
     ) -> None:
         """Stop the service or job of `role` on all nodes until `resume`, and wait until it has stopped.
 
@@ -645,13 +650,15 @@ class Polity:
             role: The name of the role.
             reason: A comment for `polity status`.
             force: Stop everything immediately, and accept a role that has never been held.
+            wait_for_jobs: Wait for a service's running `--with` jobs instead of refusing.
             timeout_s: The time limit.
 
         Raises:
             RoleUnfilled: The role has never been held.
-            StillWorking: The work did not stop in time. The hint says if the role stays paused.
+            StillWorking: A `--with` job is running, or the work did not stop in time. The hint says if the
+                role stays paused.
         """
-        operation = Pause(role, 1, user_reason(reason), force=force)
+        operation = Pause(role, 1, user_reason(reason), force=force, wait_for_jobs=wait_for_jobs)
         operation.run(self._retry_loop(timeout_s), self._client)
         self._warn(operation.warnings)
 

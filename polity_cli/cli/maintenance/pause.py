@@ -26,22 +26,27 @@ from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 @click.option(
     "--force",
     is_flag=True,
-    help="Stop a running job or lock instead of waiting. Also allows pausing a role that has never run.",
+    help="Stop a running job or lock at once, including a --with job. Also allows pausing a role that has "
+    "never run.",
+)
+@click.option(
+    "--wait-for-jobs", is_flag=True, help="Wait for the service's running --with jobs instead of refusing."
 )
 @max_option
 @reason_option
 @with_options(timeout=TIMEOUT_S)
-def pause(role: str, force: bool, seats: int, reason: str, options: Options) -> int:
+def pause(role: str, force: bool, wait_for_jobs: bool, seats: int, reason: str, options: Options) -> int:
     """Stop the service or job ROLE on all nodes until you run `polity resume`.
 
-    A service is stopped on every node that runs it, and its standbys keep waiting. A running job or lock is
-    allowed to finish. The pause goes before the lock's waiters, and later scheduled runs are skipped.
+    A service is stopped on every node that runs it, and its standbys keep waiting. While one of its --with
+    jobs is running, the command refuses with status 3. If ROLE is a job or lock, its run is allowed to
+    finish. The pause goes before the lock's waiters, and later scheduled runs are skipped.
 
     The command exits with status 0 when nothing is running for ROLE and nothing can start. It pauses all
     seats of ROLE, even without --max. If it fails while it waits for a job or lock, it is undone. If ROLE
     stays paused, the error says so.
     """
-    operation = Pause(role, seats, reason, force=force)
+    operation = Pause(role, seats, reason, force=force, wait_for_jobs=wait_for_jobs)
     with open_invocation("pause", options) as invocation:
         operation.run(retry_loop_for(invocation), invocation.client())
         data = {

@@ -37,7 +37,11 @@ from polity_cli.system.clock import Deadline
 )
 @click.argument("role")
 @click.option("--to", required=True, metavar="NODE", help="The new holder, which must be alive in Serf.")
-@click.option("--force", is_flag=True, help="Transfer even if NODE is drained or is not a standby for ROLE.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Transfer even if NODE is drained or is not a standby for ROLE, and interrupt running --with jobs.",
+)
 @click.option(
     "--until-up",
     is_flag=True,
@@ -47,7 +51,7 @@ from polity_cli.system.clock import Deadline
 @click.option(
     "--wait-for-jobs",
     is_flag=True,
-    help="Wait for the service's running --with jobs instead of interrupting them. Gives up with status 3 "
+    help="Wait for the service's running --with jobs instead of refusing. Gives up with status 3 "
     "after an hour, unless you set --timeout.",
 )
 @holder_option
@@ -69,7 +73,7 @@ def transfer(
 
     ROLE is never vacant in between, so no third node can win it. A service or a `polity run` command is
     stopped on the old holder before it starts on NODE. If a service does not start there, another standby
-    takes over. A running job that was added with --with is interrupted, with a warning.
+    takes over. While one of its --with jobs is running, the transfer is refused with status 3.
 
     For a service or a `polity run` command, NODE must be a standby, or the transfer is refused with status 2.
     If polity cannot check this, for example because NODE is not a voter, it continues with a warning.

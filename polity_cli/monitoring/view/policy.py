@@ -38,7 +38,7 @@ _TABLE = {
     #                          transfer drain   rebalance pause   pin     disk pin
     Concern.PINNED:           (REFUSE,  REFUSE, REFUSE,   REFUSE, IGNORE, IGNORE),
     Concern.BLOCKED:          (WARN,    IGNORE, REFUSE,   IGNORE, WARN,   WAIT),
-    Concern.JOB_RUNNING:      (WARN,    WAIT,   REFUSE,   WARN,   IGNORE, IGNORE),
+    Concern.JOB_RUNNING:      (REFUSE,  WAIT,   REFUSE,   REFUSE, IGNORE, IGNORE),
     Concern.ONLY_COPY:        (WARN,    WAIT,   REFUSE,   IGNORE, IGNORE, IGNORE),
     Concern.OUT_OF_SYNC:      (WARN,    WARN,   WARN,     IGNORE, IGNORE, IGNORE),
     Concern.TARGET_DRAINED:   (REFUSE,  IGNORE, REFUSE,   IGNORE, IGNORE, REFUSE),

@@ -58,7 +58,9 @@ class Pause:
     `paused` holds the tenures of the paused seats.
     """
 
-    def __init__(self, role: str, seats: int, reason: str, *, force: bool) -> None:
+    def __init__(
+        self, role: str, seats: int, reason: str, *, force: bool, wait_for_jobs: bool = False
+    ) -> None:
         check_seats(role, seats)
         check_unreserved(role)
         self.role = role
@@ -68,6 +70,7 @@ class Pause:
         self._seats = seats
         self._reason = reason
         self._force = force
+        self._wait_for_jobs = wait_for_jobs
         self._dead_runs = DeadRunDetector()
         self._kept_roles = KeptRoles()
         self._place = PausePlace()
@@ -170,7 +173,9 @@ class Pause:
         view = read_view(session, seats)
         self.warnings = []
         for seat in seats:
-            result = ruling(Operation.PAUSE, objections(view, seat), force=self._force)
+            result = ruling(
+                Operation.PAUSE, objections(view, seat), force=self._force, wait_for_jobs=self._wait_for_jobs
+            )
             if wait := enforce(session, view, seat, result, self.warnings):
                 return Obstacle(f"{self.role} is not paused: {wait.text}", hint=WAIT_LONGER)
         return None

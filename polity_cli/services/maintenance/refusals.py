@@ -4,6 +4,7 @@ report.
 
 from polity_cli.core.client.explain import leaving_error
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.drains import drained
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
@@ -17,7 +18,9 @@ from polity_cli.services.maintenance.retry_loop import operation_deadline
 def enforce(session: Session, view: View, seat: str, result: Ruling, warnings: list[str]) -> Objection | None:
     """Raise the error for a refusal, or return an objection to wait for, or else add to `warnings`."""
     if result.refusals:
-        raise refusal(session, view, seat, result.refusals[0])
+        # A job comes last, so that nobody interrupts it for a command that is then refused anyway.
+        first = min(result.refusals, key=lambda objection: objection.concern is Concern.JOB_RUNNING)
+        raise refusal(session, view, seat, first)
     if result.waits:
         return result.waits[0]
     for text in map(warning, result.warnings):
@@ -40,6 +43,13 @@ def refusal(session: Session, view: View, seat: str, objection: Objection) -> Po
             f"{objection.text}, so nothing was transferred",
             hint="choose a standby that `polity status` shows, or transfer the role anyway with "
             + Hint("--force", for_library="force=True"),
+        )
+    if objection.concern is Concern.JOB_RUNNING:
+        return StillWorking(
+            f"{objection.text}, so nothing was changed",
+            hint="to let the job finish first, add "
+            + Hint("--wait-for-jobs", for_library="wait_for_jobs=True")
+            + f". To interrupt it, run `polity recall {shell_word(objection.detail)}`, and try again",
         )
     if objection.concern is not Concern.TARGET_UNFIT:
         return StillWorking(objection.text, hint="see `polity status`, and try again when that is resolved")

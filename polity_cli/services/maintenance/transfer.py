@@ -48,7 +48,7 @@ class TransferRequest(NamedTuple):
     term: int | None = None
     reason: str = ""
     force: bool = False
-    """Whether to accept a target that is not eligible."""
+    """Whether to accept a target that is not eligible, and to interrupt `--with` jobs."""
     wait_for_jobs: bool = False
     until_up: bool = False
     refuse_drained: bool = False
@@ -76,7 +76,7 @@ class Transfer:
             BadInput: The target cannot take over, or `until_up` was requested for a role that is no service.
             Drained: The target is drained.
             Pinned: The service is pinned to another node.
-            StillWorking: `wait_for_jobs` was requested, and a job is running.
+            StillWorking: A `--with` job is running.
         """
         check_unreserved(role)
         self.warnings = []

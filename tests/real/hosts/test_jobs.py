@@ -225,9 +225,9 @@ def test_a_cold_backup_keeps_the_role_unless_it_leaves_the_service_stopped(site:
     "event",
     [
         "systemctl kill --signal=KILL db",
-        pytest.param("polity pause db", marks=pytest.mark.release),
+        pytest.param("polity pause db --force", marks=pytest.mark.release),
         pytest.param("systemctl kill --signal=KILL polity-service@db", marks=pytest.mark.release),
-        pytest.param("systemctl stop var-data.mount || polity pause db", marks=pytest.mark.release),
+        pytest.param("systemctl stop var-data.mount || polity pause db --force", marks=pytest.mark.release),
     ],
 )
 def test_a_job_finishes_its_batch_before_its_disk_is_unmounted(site: Site, event: str) -> None:
@@ -263,7 +263,10 @@ def test_a_job_runs_where_its_service_is_up_and_stops_when_the_service_moves(sit
     wait_for(lambda: "on db1" in db1.read("/tmp/copy"), 30, "the job to start")
     waited = db3.run("polity transfer db --to db2 --wait-for-jobs --timeout 2")
     assert (waited.returncode, "db has not been transferred: the job copy" in waited.stderr) == (3, True)
-    assert "the job copy is running with db on db1" in db3.do("polity transfer db --to db2 2>&1")
+    for command in ("pause db", "transfer db --to db2"):
+        refused = db3.run(f"polity {command}")
+        assert (refused.returncode, "the job copy is running with db on db1" in refused.stderr) == (3, True)
+    assert "will be interrupted" in db3.do("polity transfer db --to db2 --force 2>&1")
     wait_for(lambda: "exit 123" in db1.read("/tmp/copy"), 30, "the job to be stopped")
     assert "db is no longer up on db1" in errors(db3, "copy")[0]
     wait_for(lambda: "on db2" in db2.run("polity job run copy").stdout, 30, "the job to run on db2")

@@ -1,5 +1,7 @@
 """Transfers on simulated voters, with scripted reports. n1 has the service db, and n2 stands by."""
 
+from contextlib import nullcontext
+
 import pytest
 
 from polity_cli.core.client.session import Session
@@ -13,6 +15,7 @@ from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.monitoring.status.role_log import LoggedMove, move_of
 from polity_cli.monitoring.view import reader
 from polity_cli.roles.run import pins
+from polity_cli.services.maintenance.pause import Pause
 from polity_cli.services.maintenance.pin_checks import unless_pinned
 from polity_cli.services.maintenance.retry_loop import RetryLoop, operation_deadline
 from polity_cli.services.maintenance.transfer import Transfer, TransferRequest
@@ -83,10 +86,39 @@ def test_a_target_without_a_report_is_refused_only_if_it_ignores_pings(cluster, 
     assert (tenure.term, warnings) == (3, [])
 
 
-@pytest.mark.parametrize("force", [False, True])
-def test_a_transfer_reports_the_job_that_it_interrupts(cluster, force):
+def test_a_running_job_refuses_a_transfer_until_it_is_recalled(cluster):
+    n1 = cluster.session("n1")
+    n1.elect("dump", leased=True)
+    with pytest.raises(StillWorking, match="the job dump is running with db on n1, so nothing") as refused:
+        transfer(cluster)
+    assert "`polity recall dump`" in refused.value.hint
+    assert n1.tenure_of("db").term == 1
+    n1.recall("dump")
+    assert transfer(cluster)[0].holder == "n2"
+
+
+def test_a_wrong_target_is_reported_before_a_running_job(cluster):
     cluster.session("n1").elect("dump", leased=True)
-    tenure, warnings = transfer(cluster, force=force)
+    with pytest.raises(BadInput, match="n3 is not a standby"):
+        transfer(cluster, to="n3", standby_wait_s=0)
+
+
+@pytest.mark.parametrize("wait_for_jobs", [False, True])
+def test_a_pause_is_refused_or_waits_while_a_job_runs(cluster, wait_for_jobs):
+    n1 = cluster.session("n1")
+    n1.elect("dump", leased=True)
+    cluster.at(cluster.now_s + 10, n1.recall, "dump")
+    client = cluster.client("n3")
+    pause = Pause("db", 1, "", force=False, wait_for_jobs=wait_for_jobs)
+    with nullcontext() if wait_for_jobs else pytest.raises(StillWorking, match="the job dump is running"):
+        pause.run(RetryLoop(client.session, Deadline(300), Stop(), print), client)
+    assert n1.tenure_of("db").is_paused == wait_for_jobs
+    assert (n1.tenure_of("dump").holder, pause.warnings) == (None if wait_for_jobs else "n1", [])
+
+
+def test_a_forced_transfer_reports_the_job_that_it_interrupts(cluster):
+    cluster.session("n1").elect("dump", leased=True)
+    tenure, warnings = transfer(cluster, force=True)
     assert tenure.holder == "n2"
     assert warnings == ["the job dump is running with db on n1, and will be interrupted"]
 
