@@ -1,5 +1,6 @@
 """Validates a job's --env variables, and reads the system variables that cron would set."""
 
+import codecs
 import os
 import re
 from collections.abc import Container, Iterable, Mapping
@@ -39,25 +40,32 @@ def assignments_in(path: str) -> list[str]:
     """Read the file of --env-file. Raises BadInput, whose text never quotes the file."""
     try:
         with open(path, "rb") as file:
-            lines = os.fsdecode(file.read(_MAX_FILE_BYTES + 1))
+            content = file.read(_MAX_FILE_BYTES + 1)
     except OSError as error:
         raise BadInput(f"cannot read {path}: {error.strerror}", hint="check the path of --env-file") from None
-    if len(lines) > _MAX_FILE_BYTES:
+    if len(content) > _MAX_FILE_BYTES:
         raise BadInput(f"{path} is too large for --env-file", hint="check the path")
     assignments = []
-    for number, line in enumerate(lines.split("\n"), start=1):
+    for number, line in enumerate(
+        map(os.fsdecode, content.removeprefix(codecs.BOM_UTF8).splitlines()), start=1
+    ):
         if not line.strip() or line.lstrip().startswith("#"):
             continue
-        match = re.fullmatch(rf"{_NAME}=([^\0\r]*)", line)
+        match = re.fullmatch(rf"{_NAME}=([^\0]*)", line)
         if match is None:
             raise BadInput(
                 f"line {number} of {path} does not set a variable",
-                hint="write one NAME=VALUE on each line, without `export` and with Unix line endings",
+                hint="write one NAME=VALUE on each line, without `export`, and save the file in UTF-8",
             )
         if _unquoted(match[1]) != match[1]:
             raise BadInput(
                 f"the value in line {number} of {path} starts with a quote, which would be part of it",
                 hint="remove the quotes, even if the value has spaces, or pass this variable with --env",
+            )
+        if re.search(r"^\s|\s$|\s#", match[1]):
+            raise BadInput(
+                f"the value in line {number} of {path} has a blank at its start or end, or before a #",
+                hint="remove that blank or comment. If it is part of the value, pass the variable with --env",
             )
         assignments.append(line)
     return assignments
