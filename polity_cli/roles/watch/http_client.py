@@ -14,6 +14,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 
 import requests
 from requests.adapters import HTTPAdapter
+from requests.utils import get_environ_proxies, select_proxy
 
 from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
 from polity_cli.system.clock import time
@@ -68,7 +69,21 @@ def post(
                 return HttpAnswer(response.status_code, pause_s, start)
     except (OSError, ValueError) as error:  # these include the errors of `requests`
         through = " through the proxy" if isinstance(error, requests.exceptions.ProxyError) else ""
-        raise DeliveryFailed(f"cannot reach the receiver{through}: {_reason(error)}") from None
+        reason = _reason(error) + _proxy_hint(url, error)
+        raise DeliveryFailed(f"cannot reach the receiver{through}: {reason}") from None
+
+
+def _proxy_hint(url: str, error: BaseException) -> str:
+    """Return advice if a proxy that is written with https:// may speak plain HTTP, as most proxies do.
+
+    Such a proxy either answers the handshake with text, or waits for the end of a line.
+    """
+    if not any(type(cause) in (ssl.SSLError, ssl.SSLEOFError, TimeoutError) for cause in _causes(error)):
+        return ""
+    proxy = select_proxy(url, get_environ_proxies(url)) or ""
+    if not proxy.lower().startswith("https://"):
+        return ""
+    return ". Unless the proxy itself uses TLS, write http:// instead of https:// in its environment variable"
 
 
 def _login_in(url: str) -> Any:
@@ -106,7 +121,8 @@ def _reason(error: BaseException) -> str:
 def _causes(error: BaseException | None) -> Iterator[BaseException]:
     while error is not None:
         yield error
-        error = error.__cause__ or error.__context__
+        # urllib3 keeps the cause of a ProxyError only in an attribute.
+        error = error.__cause__ or getattr(error, "original_error", error.__context__)
 
 
 def retry_after_s(header: str, now_s: float) -> float:

@@ -63,7 +63,7 @@ def test_a_certificate_for_another_name_is_the_reason(send, tmp_path, monkeypatc
 
 
 def test_a_server_without_tls_is_the_reason(send):
-    with receiver() as server, pytest.raises(DeliveryFailed, match=r"the TLS handshake failed: \w"):
+    with receiver() as server, pytest.raises(DeliveryFailed, match=r"the TLS handshake failed: [\w ]+$"):
         send(server.url.replace("http", "https"))
 
 
@@ -77,6 +77,14 @@ def test_the_proxy_is_used_except_for_the_hosts_in_no_proxy(send, monkeypatch):
         monkeypatch.setenv("no_proxy", "127.0.0.0/8")
         send(server.url)
     assert ([request.path for request in proxy.requests], len(server.requests)) == ([server.url], 1)
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_a_plain_proxy_that_is_written_with_https_is_explained(send, monkeypatch, scheme):
+    with receiver() as server, receiver() as proxy:
+        monkeypatch.setenv(f"{scheme}_proxy", f"https://127.0.0.1:{proxy.port}")
+        with pytest.raises(DeliveryFailed, match="write http:// instead of https://"):
+            send(server.url.replace("http", scheme))
 
 
 def test_only_the_login_in_the_url_is_sent(send, tmp_path, monkeypatch):
