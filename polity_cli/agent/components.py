@@ -248,7 +248,7 @@ class Components:
     def _restart_notifier(self, settings: Settings, node: str) -> None:
         self._notify_thread.end(COMPONENT_STOP_TIMEOUT_S)
         self._notify_topics.clear()
-        self._report_store.notify_error = lambda: ""
+        self._report_store.notify_error = self._report_store.heartbeat_error = lambda: ""
         if settings.notify is not None:
             from polity_cli.monitoring.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
 
@@ -257,6 +257,7 @@ class Components:
             )
             self._notify_topics.update(service.topics)
             self._report_store.notify_error = service.error
+            self._report_store.heartbeat_error = service.heartbeat_error
             self._notify_thread.start(service.run)
 
     def on_connected(self, node: str, ledger_path: str) -> None:

@@ -10,6 +10,7 @@ from polity_cli.doctor.agent_process import how_to_reload, how_to_start
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.monitoring.notify import peers
 from polity_cli.monitoring.notify.channel import read_url
+from polity_cli.monitoring.status.node_problems import notification_fault
 from polity_cli.roles.watch.sinks import DeliveryFailed
 
 _CONFIGURE_VOTERS_HINT = (
@@ -43,8 +44,7 @@ def _check_senders(settings: Settings, session: Session) -> tuple[str, str, str]
         return WARN, text, "remove enabled = false from the [direct] table"
     senders = sorted(peers.ask(session, {node, *voters})[0])
     report = read_reports(session, [node], roles=(), fresh_s=None).get(node)
-    if report and report.notify_error:
-        text = f"`polity agent` on {node} cannot send notifications: {report.notify_error}"
+    if report and (text := notification_fault(node, report)):
         return WARN, text, f"once `polity notify test` succeeds, {how_to_reload(settings, session)}"
     if node in voters and node not in senders and not (senders and peers.has_notifications(session, node)):
         if report is None:

@@ -291,6 +291,8 @@ class NodeReport(NamedTuple):
     config_error: str = ""
     notify_error: str = ""
     """Why the agent cannot deliver notifications."""
+    heartbeat_error: str = ""
+    """Why the agent's requests to `heartbeat_url` keep failing."""
     work: tuple[WorkReport, ...] = ()
     shutdown: str = ""
     """A `ShutdownStage`."""

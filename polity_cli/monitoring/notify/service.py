@@ -47,6 +47,8 @@ _GRACE_S = 15.0
 """The extra time, beyond `timeout_s`, that a delivery may need to connect or to kill its command."""
 _HEARTBEAT_S = 60.0
 """The shortest heartbeat period that common monitoring services support."""
+_FAILED_HEARTBEATS_TO_REPORT = 2
+"""A single failure is usually the monitoring service's own, and passes."""
 _NON_VOTER_S = 20.0
 """The polling interval on a non-voter or a reserve. It checks only this often whether it has to notify."""
 _LEDGER_S = 0.5
@@ -105,6 +107,7 @@ class NotifyService:
         self._failures = 0
         """How many deliveries in a row have failed."""
         self._failed_heartbeats = 0
+        self._heartbeat_error = ""
         self._failed_saves = 0
         self._unexpected_errors = 0
 
@@ -121,6 +124,11 @@ class NotifyService:
         if self._is_stuck():
             return "the notification thread of `polity agent` is stuck or keeps failing"
         return self._notifier.error
+
+    def heartbeat_error(self) -> str:
+        """Return why the heartbeats keep failing, or "" if they work or another node now sends them."""
+        keeps_failing = self._failed_heartbeats >= _FAILED_HEARTBEATS_TO_REPORT
+        return self._heartbeat_error if keeps_failing and self._notifier.state.leads else ""
 
     def _is_stuck(self) -> bool:
         if monotonic() > self._last_round_s + _STUCK_S:
@@ -328,6 +336,7 @@ class NotifyService:
                 self._channel.call_heartbeat_url()
             self._failed_heartbeats = 0
         except DeliveryFailed as error:
+            self._heartbeat_error = str(error)
             self._failed_heartbeats += 1
             logger.warning(
                 "notify: the heartbeat request failed: %s", error, extra=occurrence(self._failed_heartbeats)

@@ -63,6 +63,7 @@ class ReportStore:
         self.is_leaving: Callable[[], bool] = lambda: False
         self.on_probation: Callable[[], Iterable[str]] = tuple
         self.notify_error: Callable[[], str] = lambda: ""
+        self.heartbeat_error: Callable[[], str] = lambda: ""
         self.http_error: Callable[[], str] = lambda: ""
         self.is_ledger_suspect = False
         """Whether a vote has failed since the inspector last found the ledger intact."""
@@ -234,6 +235,7 @@ class ReportStore:
             is_stale=is_stale,
             pending_s=pending_s,
             notify_error=self.notify_error(),
+            heartbeat_error=self.heartbeat_error(),
             http_error=self.http_error(),
             on_probation=tuple(self.on_probation()),
             is_leaving=self.is_leaving(),

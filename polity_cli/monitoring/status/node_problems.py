@@ -104,10 +104,18 @@ def _bad_config(node: str, report: NodeReport, has_work: bool) -> Iterator[Probl
     yield Problem(Level.WARNING, ProblemKind.BAD_CONFIG, None, text, hint, node)
 
 
+def notification_fault(node: str, report: NodeReport) -> str:
+    """Describe why a problem or an outage might raise no alarm, or return ""."""
+    if report.notify_error:
+        return f"{node} cannot send notifications: {report.notify_error}"
+    if report.heartbeat_error:
+        return f"the heartbeats of {node} fail, so an outage may raise no alarm: {report.heartbeat_error}"
+    return ""
+
+
 def _cannot_notify(node: str, report: NodeReport) -> Iterator[Problem]:
-    if not report.notify_error:
+    if not (text := notification_fault(node, report)):
         return
-    text = f"{node} cannot send notifications: {report.notify_error}"
     hint = (
         f"once `polity notify test` succeeds on {node}, reload `polity agent` there; `polity doctor` on "
         f"{node} shows how"

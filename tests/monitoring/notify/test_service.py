@@ -13,9 +13,12 @@ from polity_cli.core.config.notify import NotifySettings
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.questions import encode
+from polity_cli.core.wire.report import NodeReport
 from polity_cli.errors import SerfUnreachable
 from polity_cli.monitoring.notify import peers, service, status_reader
 from polity_cli.monitoring.notify.journal import Incident, Journal
+from polity_cli.monitoring.notify.notifier import PeerState
+from polity_cli.monitoring.status.node_problems import notification_fault
 from polity_cli.monitoring.status.status import Status
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
@@ -73,6 +76,21 @@ def test_a_node_with_no_status_and_a_hung_disk_sends_an_alert_and_no_heartbeat(
         until(lambda: server.requests, "a message")
     (request,) = server.requests
     assert all(it in request.body.decode() for it in ("FAIL n1 cannot check", cause, "#no_status"))
+
+
+def test_a_heartbeat_that_keeps_failing_is_reported_while_the_node_sends_them(tmp_path):
+    with receiver(lambda _: 404) as server:
+        table = NotifySettings(exec="true", heartbeat_url=server.url, timeout_s=9000)
+        settings = Settings("", None, str(tmp_path), "polity", None, notify=table)
+        made = service.NotifyService(settings, "n1", lambda: True, QuickStop())
+        made._notifier.hear({}, [], asked_all=True)
+        made._send_heartbeat()
+        assert made.heartbeat_error() == ""
+        made._send_heartbeat()
+    text = notification_fault("n1", NodeReport(heartbeat_error=made.heartbeat_error()))
+    assert all(part in text for part in ("the heartbeats of n1 fail", "404"))
+    made._notifier.hear({"n0": PeerState(leads=True)}, [], asked_all=True)
+    assert made.heartbeat_error() == ""
 
 
 def leave_untold(folder, count):
