@@ -121,8 +121,9 @@ def _reason(error: BaseException) -> str:
 def _causes(error: BaseException | None) -> Iterator[BaseException]:
     while error is not None:
         yield error
-        # urllib3 keeps the cause of a ProxyError only in an attribute.
-        error = error.__cause__ or getattr(error, "original_error", error.__context__)
+        # urllib3 keeps the TLS error of a proxy only in the arguments of its own error.
+        wrapped = [argument for argument in error.args if isinstance(argument, BaseException)]
+        error = error.__cause__ or error.__context__ or next(iter(wrapped), None)
 
 
 def retry_after_s(header: str, now_s: float) -> float:
