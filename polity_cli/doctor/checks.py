@@ -79,7 +79,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
         Finding(
             "configuration",
             OK,
-            settings.config or "no file; using options, environment variables and defaults",
+            ", ".join(settings.config_files) or "no file; using options, environment variables and defaults",
         )
     ]
     findings += [Finding("roles", OK, policy.summary) for policy in settings.roles]

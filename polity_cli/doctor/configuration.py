@@ -5,21 +5,34 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.config.environment import SYSTEM_CONFIG
-from polity_cli.core.config.hidden_file import find_hidden_file
+from polity_cli.core.config.environment import SYSTEM_CONFIG, config_paths, user_config_path
+from polity_cli.core.config.file import read_config
+from polity_cli.core.config.merge import NODE_KEYS
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.operations.agent_search import find_running_agent
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.doctor.agent_process import how_to_reload
 from polity_cli.doctor.finding import WARN, Finding
+from polity_cli.errors import BadConfiguration
 from polity_cli.system.processes import predates
 
 
-def check_hidden_file(config: str | None) -> Iterator[Finding]:
-    """Warn if the system's configuration file hides this user's. `config` is `--config`."""
-    if hidden := find_hidden_file(config):
-        advice = f"{hidden.hint}. If you no longer need your file, delete it"
-        yield Finding("ignored file", WARN, hidden.text, advice)
+def check_ignored_settings(config: str | None) -> Iterator[Finding]:
+    """Warn if the system's configuration file overrides this user's. `config` is `--config`."""
+    paths, own = config_paths(config, os.environ), user_config_path(os.environ)
+    if SYSTEM_CONFIG not in paths or not os.path.isfile(own) or os.path.samefile(own, SYSTEM_CONFIG):
+        return
+    if own in paths:
+        with suppress(BadConfiguration):  # the first check reports it
+            system, mine = (read_config(path).values for path in paths)
+            in_both = [key for key in NODE_KEYS if key in system and key in mine]
+            if keys := [key for key in in_both if mine[key] != system[key]]:
+                text = f"{SYSTEM_CONFIG} overrides {', '.join(keys)} in {own}"
+                advice = "delete those lines from your file, or set POLITY_CONFIG to use only that file"
+                yield Finding("ignored file", WARN, text, advice)
+    elif os.geteuid() == os.stat(own).st_uid == 0:
+        text = f"root reads only {SYSTEM_CONFIG}, and ignores {own}"
+        yield Finding("ignored file", WARN, text, f"move its settings to {SYSTEM_CONFIG}, and delete it")
 
 
 def check_http(settings: Settings, session: Session) -> Iterator[Finding]:
@@ -39,17 +52,17 @@ def check_http(settings: Settings, session: Session) -> Iterator[Finding]:
 
 
 def check_reloaded(settings: Settings, session: Session) -> Iterator[Finding]:
-    """Warn if the configuration file has changed since the agent's start and its latest reload."""
-    path = settings.config
-    if path is None or not os.path.isfile(path):
+    """Warn if a configuration file has changed since the agent's start and its latest reload."""
+    paths = list(filter(os.path.isfile, settings.config_files))
+    agent = find_running_agent(settings) if paths else None
+    if agent is None or agent.pid is None:
         return
-    agent = find_running_agent(settings)
-    if agent is None or agent.pid is None or not predates(agent.pid, path):
-        return
-    if agent.uid != os.geteuid() and path != SYSTEM_CONFIG:
-        return  # the agent reads its own user's file
-    report = read_reports(session, [session.node], roles=(), fresh_s=None).get(session.node)
-    with suppress(FileNotFoundError):
-        if report is not None and report.reloaded_at < os.path.getmtime(path):
-            text = f"{path} has changed since `polity agent` last read its configuration"
-            yield Finding("reload", WARN, text, how_to_reload(settings, session))
+    for path in paths:
+        is_agents_file = agent.uid == os.geteuid() or path == SYSTEM_CONFIG
+        if not is_agents_file or not predates(agent.pid, path):
+            continue
+        report = read_reports(session, [session.node], roles=(), fresh_s=None).get(session.node)
+        with suppress(FileNotFoundError):
+            if report is not None and report.reloaded_at < os.path.getmtime(path):
+                text = f"{path} has changed since `polity agent` last read its configuration"
+                yield Finding("reload", WARN, text, how_to_reload(settings, session))

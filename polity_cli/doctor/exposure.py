@@ -50,12 +50,13 @@ def check_secrets(settings: Settings, config: SerfConfig) -> Iterator[Finding]:
                 f"run `chmod o= {shlex.quote(path)}`, after you have given the file an owner or a group "
                 "that includes the programs that need it",
             )
-    if notify and (notify.url or notify.heartbeat_url) and settings.config and _can_all_read(settings.config):
+    notify_file = settings.file_with("notify")
+    if notify and (notify.url or notify.heartbeat_url) and notify_file and _can_all_read(notify_file):
         key = "url" if notify.url else "heartbeat_url"
         yield Finding(
             "secrets",
             WARN,
-            f"every local user can read the {key} of [notify] in {settings.config}",
+            f"every local user can read the {key} of [notify] in {notify_file}",
             f"save the URL in a file that only the agent's user can read, replace {key} with {key}_file = "
             '"FILE", and run `polity agent --reload`',
         )

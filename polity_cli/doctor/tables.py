@@ -38,7 +38,8 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
         yield Finding(
             "watch",
             WARN,
-            f"the [watch] table in {settings.config} has no effect, because `polity agent` is not running",
+            f"the [watch] table in {settings.file_with('watch')} has no effect, because `polity agent` is "
+            "not running",
             "if this node uses polity-hook instead, run `polity watch` as a service with the same settings",
         )
     # Serf reports only one handler for each event, and that handler may not be the hook.
@@ -47,10 +48,11 @@ def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> 
         for event, command in handlers.items()
     )
     if settings.failover_roles and not has_member_events and not has_agent("succession"):
+        table = f"roles.{settings.failover_roles[0].role}"
         yield Finding(
             "succession",
             WARN,
-            f"[roles.{settings.failover_roles[0].role}] in {settings.config} has no effect, because Serf "
+            f"[{table}] in {settings.file_with(table)} has no effect, because Serf "
             "does not start polity-hook with that file when a node fails",
             "update Serf's configuration with the output of `polity "
             f"serf-config{namespace_option(settings.namespace)}`, and restart Serf",
@@ -107,7 +109,8 @@ def check_roles(settings: Settings, roles: Collection[str]) -> Iterator[Finding]
             why = "which has an invisible character" if is_pasted else "because names are case-sensitive"
             text = f"[roles.{policy.role}] does not apply to {shell_word(alike[0])}, {why}"
             name = json.dumps(alike[0], ensure_ascii=is_pasted)
-            yield Finding("roles", WARN, text, f"write [roles.{name}] in {settings.config}")
+            path = settings.file_with(f"roles.{policy.role}")
+            yield Finding("roles", WARN, text, f"write [roles.{name}] in {path}")
         elif invisible := invisible_in(policy.role):
             text = f"[roles.{policy.role}] matches no role in use: its name has an invisible character"
             yield Finding("roles", WARN, text, f"retype the name without {invisible}")

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from glob import glob
 
-from polity_cli.core.config.environment import config_path
+from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
@@ -148,7 +148,7 @@ def _values_of_this_node(lines: Sequence[AddCommand]) -> Iterator[str]:
 
 
 def _configuration(lines: Sequence[AddCommand]) -> Iterator[str]:
-    paths = {config_path(None, os.environ), *(line.options.get("config", "") for line in lines)}
+    paths = {*config_paths(None, os.environ), *(line.options.get("config", "") for line in lines)}
     for path in sorted(paths - {""}):
         try:
             values, tables = read_config(path)

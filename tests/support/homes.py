@@ -6,6 +6,7 @@ import pwd
 import pytest
 
 from polity_cli.core.config import environment
+from polity_cli.doctor import configuration
 
 
 @pytest.fixture
@@ -25,3 +26,20 @@ def add_ledger(folder, namespace="polity"):
     folder.mkdir(parents=True, exist_ok=True)
     (folder / f"{namespace}@n1.ledger").touch()
     return str(folder)
+
+
+@pytest.fixture
+def config_files(home, monkeypatch):
+    """Return a function that writes the system's and the user's file, and returns their paths."""
+    paths = home / "etc/polity.toml", home / ".config/polity/polity.toml"
+    for module in environment, configuration:
+        monkeypatch.setattr(module, "SYSTEM_CONFIG", str(paths[0]))
+
+    def write(*texts):
+        for path, text in zip(paths, texts, strict=True):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            if text is not None:
+                path.write_text(text)
+        return tuple(map(str, paths))
+
+    return write

@@ -4,8 +4,8 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_path, variable
-from polity_cli.core.config.file import read_config
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_paths, own_config_path, variable
+from polity_cli.core.config.merge import MergedConfig, merge_files
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, load
 
 Options = dict[str, str]
@@ -39,14 +39,22 @@ class AgentCommand(NamedTuple):
         return self.explicit("rpc_addr") or DEFAULT_RPC_ADDR
 
     @property
-    def config(self) -> str:
-        return config_path(self.options.get("config"), self.environ)
+    def config_files(self) -> tuple[str, ...]:
+        return config_paths(self.options.get("config"), self.environ)
+
+    @property
+    def own_file(self) -> str:
+        """The configuration file in which this command's settings can be saved."""
+        return self.options.get("config") or own_config_path(self.config_files, self.environ)
+
+    def saved(self) -> MergedConfig:
+        """Return what the configuration files contain. Raises BadConfiguration."""
+        return merge_files(filter(os.path.exists, self.config_files))
 
     def explicit(self, key: str) -> str:
         """Return a setting, or "" if it has its default. Unlike `settings`, this needs no RPC token."""
-        if value := self.options.get(key) or variable(self.environ, VARIABLES[key]):
-            return value
-        return read_config(self.config).values.get(key, "") if os.path.exists(self.config) else ""
+        given = self.options.get(key) or variable(self.environ, VARIABLES[key])
+        return given or self.saved().values.get(key, "")
 
     def settings(self) -> Settings:
         """Return the settings that this command uses. Raises BadConfiguration and BadInput."""

@@ -15,7 +15,7 @@ from polity_cli.agent.install.existing import Installation, has_votes, meant_nam
 from polity_cli.agent.install.saved_settings import SettingsChange, lacking, plan_change, token_file_for
 from polity_cli.agent.restart import check_keeps_votes
 from polity_cli.core.config.agent_records import has_ledger, recorded_state_dir, rpc_port
-from polity_cli.core.config.environment import DEFAULT_NAMESPACE
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE, user_config_path
 from polity_cli.core.config.paths import expand_home, unwritable
 from polity_cli.core.config.settings import FEWEST_VOTERS, Settings
 from polity_cli.core.consensus.shell import shell_line
@@ -95,11 +95,10 @@ def _options(
     if "expect" in options:
         options["vote"] = ""
     # A unit does not get the crontab's variables, so the options rely on none.
-    config = os.path.abspath(settings.config) if settings.config else ""
-    if config and ("config" in wanted.options or config != AgentCommand({}, {}).config):
+    if config := _config_option(wanted, settings):
         options["config"] = config
     plain = AgentCommand(dict(options), {})
-    reads_change = (plain.config or change.path) == change.path and (plain.config or not in_cron.environ)
+    reads_change = plain.own_file == change.path
     missing = lacking(plain, settings, token_file)
     options |= {key: value for key, value in missing.items() if not (reads_change and key in change.values)}
     if settings.namespace != DEFAULT_NAMESPACE or plain.namespace != DEFAULT_NAMESPACE:
@@ -108,6 +107,19 @@ def _options(
     if zone and (zone != plain.explicit("zone") or "zone" in wanted.options):
         options["zone"] = zone
     return options
+
+
+def _config_option(wanted: AgentCommand, settings: Settings) -> str:
+    """Return the file that the agent would not find by itself, or "". Raises BadConfiguration."""
+    paths = tuple(map(os.path.abspath, settings.config_files))
+    if not paths or ("config" not in wanted.options and paths == AgentCommand({}, {}).config_files):
+        return ""
+    if len(paths) > 1 and paths[0] in settings.sources.values():  # --config would exclude that file
+        raise BadConfiguration(
+            f"nothing was changed, because cron lacks XDG_CONFIG_HOME, and would not find {paths[-1]}",
+            hint=f"move that file to {user_config_path({})}, and repeat this command",
+        )
+    return paths[-1]
 
 
 def _with_state_dir(wanted: AgentCommand, running: RunningAgent | None) -> Settings:

@@ -42,7 +42,7 @@ def lacking(command: AgentCommand, wanted: Settings, token_file: str) -> dict[st
 
 def token_file_for(wanted: Settings, in_cron: AgentCommand) -> tuple[str, bool]:
     """Return the file for the RPC token, and whether it still has to be written."""
-    is_roots_file = in_cron.config == SYSTEM_CONFIG and os.geteuid() == 0
+    is_roots_file = in_cron.own_file == SYSTEM_CONFIG and os.geteuid() == 0
     folder = os.path.dirname(SYSTEM_CONFIG if is_roots_file else user_config_path({}))
     own = os.path.join(folder, f"{wanted.namespace}.rpc-token")
     for path in filter(None, (wanted.rpc_auth_file, in_cron.explicit("rpc_auth_file"), own)):
@@ -54,7 +54,7 @@ def token_file_for(wanted: Settings, in_cron: AgentCommand) -> tuple[str, bool]:
 
 def plan_change(in_cron: AgentCommand, values: Mapping[str, str]) -> SettingsChange:
     """Return the change with which cron's commands get these values. Raises BadConfiguration."""
-    path = in_cron.config or user_config_path(in_cron.environ)
+    path, sources = in_cron.own_file, in_cron.saved().sources
     for key in values:
         names = {VARIABLES[key], "SERF_RPC_AUTH"} if key == "rpc_auth_file" else {VARIABLES[key]}
         for name in sorted(names & in_cron.environ.keys()):
@@ -62,10 +62,20 @@ def plan_change(in_cron: AgentCommand, values: Mapping[str, str]) -> SettingsCha
                 f"nothing was changed, because your crontab sets {name} to another value",
                 hint="run `crontab -e` to delete that line, and repeat this command",
             )
+        if sources.get(key, path) != path:
+            raise BadConfiguration(
+                f"nothing was changed, because {sources[key]} sets {key} to another value",
+                hint=f"have root correct that line. Or, to use only your own file, create {path}, put the "
+                f"line POLITY_CONFIG={path} at the top of your crontab, export that variable in your shell, "
+                "and repeat this command",
+            )
     if values and os.path.exists(path):
         real = os.path.realpath(path)
         if not (os.access(real, os.W_OK) and os.access(os.path.dirname(real), os.W_OK)):
-            raise _unwritable(path, values)
+            raise BadConfiguration(
+                f"nothing was changed: cron needs {', '.join(values)}, but you cannot write to {path}",
+                hint="make that file writable, and repeat this command",
+            )
         _edited(path, values)
     return SettingsChange(path, dict(values))
 
@@ -122,16 +132,4 @@ def _edited(path: str, values: Mapping[str, str]) -> str:
     raise BadConfiguration(
         f"nothing was changed, because polity cannot set {', '.join(values)} in {path}",
         hint="write each setting on one line, and repeat this command",
-    )
-
-
-def _unwritable(path: str, values: Mapping[str, str]) -> BadConfiguration:
-    problem = f"nothing was changed: cron needs {', '.join(values)}, but reads {path}, which you cannot write"
-    if path != SYSTEM_CONFIG:
-        return BadConfiguration(problem, hint="make that file writable, and repeat this command")
-    own = user_config_path({})
-    return BadConfiguration(
-        f"{problem}. That file hides {own}",
-        hint=f"create {own}, put the line POLITY_CONFIG={own} at the top of your crontab, export that "
-        f"variable in your shell, and repeat this command. Or have root delete {path}, if nobody needs it",
     )

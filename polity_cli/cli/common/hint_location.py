@@ -10,7 +10,7 @@ from contextlib import suppress
 
 import click
 
-from polity_cli.core.config.environment import config_path
+from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import load
 from polity_cli.core.consensus.shell import shell_line
@@ -65,8 +65,9 @@ def _token_file(context: click.Context) -> str:
         return str(option)
     if os.environ.get("SERF_RPC_AUTH"):
         return ""
-    config = config_path(context.params.get("config"), os.environ)
+    config = context.params.get("config")
     with suppress(PolityError):
-        if not config or os.path.isfile(config) or config == os.devnull:  # a pipe can be read only once
+        # A pipe can be read only once.
+        if all(os.path.isfile(path) or path == os.devnull for path in config_paths(config, os.environ)):
             return load(rpc_addr=context.params.get("rpc_addr"), config=config).rpc_auth_file or ""
     return ""

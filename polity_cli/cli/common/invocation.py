@@ -210,7 +210,6 @@ class Invocation:
             from polity_cli.cli.common.new_node import offer_demo  # noqa: PLC0415 - no election needs it
 
             offer_demo(error, self.settings)
-        self.options.location.explain(error)
         status_line.stop()
         answer = answer._replace(data={"command": self.command, **answer.data})
         return report(answer, as_json=self.options.as_json, code=code, is_error_shown=is_error_shown)

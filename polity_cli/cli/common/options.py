@@ -1,7 +1,6 @@
 """Defines the options that several commands share, the exit codes, and the layout of help pages."""
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import wraps
 from typing import Any, NamedTuple
 
@@ -10,12 +9,11 @@ import click
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.terminal import say
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S, seconds
-from polity_cli.core.config.hidden_file import note_hidden_file
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import Settings, load
 from polity_cli.core.consensus.tenure import MAX_SEATS, usable_reason
 from polity_cli.core.operations.user_reasons import user_reason
-from polity_cli.errors import BadInput, PolityError
+from polity_cli.errors import BadInput
 
 Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""
@@ -60,10 +58,6 @@ class Location(NamedTuple):
     def settings(self) -> Settings:
         """Load the settings from these options, the environment and the configuration file."""
         return load(**self._asdict())
-
-    def explain(self, error: BaseException | None) -> None:
-        """Add a note to an error that an ignored configuration file may have caused."""
-        note_hidden_file(error, **self._asdict())
 
 
 class Options(NamedTuple):
@@ -241,7 +235,7 @@ _LEDGER_OPTIONS = (
     click.option(
         "--config",
         metavar="FILE",
-        help="The configuration file [default: $POLITY_CONFIG, or /etc/polity/polity.toml, or "
+        help="The configuration file [default: $POLITY_CONFIG, or else /etc/polity/polity.toml and "
         "~/.config/polity/polity.toml].",
     ),
 )
@@ -253,8 +247,7 @@ def with_location(function: Function) -> Callable[..., Any]:
     @wraps(function)
     def wrapped(**given: Any) -> Any:
         location = _pop_location(given)
-        with _explaining_errors(location):
-            return function(location=location, **given)
+        return function(location=location, **given)
 
     return add_options(wrapped, *_SERF_OPTIONS, *_LEDGER_OPTIONS)
 
@@ -278,8 +271,7 @@ def with_options(
         source = click.get_current_context().get_parameter_source("timeout")
         has_timeout = source is not click.core.ParameterSource.DEFAULT
         options = Options(timeout, wait, as_json, verbose, _pop_location(given), has_timeout)
-        with _explaining_errors(options.location):
-            return function(options=options, **given)
+        return function(options=options, **given)
 
     return add_options(
         wrapped,
@@ -298,15 +290,6 @@ def with_options(
         *_SERF_OPTIONS,
         *_LEDGER_OPTIONS,
     )
-
-
-@contextmanager
-def _explaining_errors(location: Location) -> Iterator[None]:
-    try:
-        yield
-    except PolityError as error:
-        location.explain(error)
-        raise
 
 
 def _pop_location(given: dict[str, Any]) -> Location:

@@ -114,7 +114,9 @@ def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
 
 def _crontab_answer(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answer:
     """Answer with a line for a crontab, on a machine without systemd."""
-    if settings.config and settings.config != SYSTEM_CONFIG:
+    # --config excludes the system's file, so it is right only if that file adds nothing.
+    has_system_settings = SYSTEM_CONFIG in settings.sources.values()
+    if settings.config and settings.config != SYSTEM_CONFIG and not has_system_settings:
         # The job's user would not find a file in this user's home, and with it Serf's address and token.
         job = job._replace(options={**job.options, "config": os.path.abspath(settings.config)})
     gains_root = os.geteuid() != 0 and account_of(job.user).pw_uid == 0

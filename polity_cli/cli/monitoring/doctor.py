@@ -13,7 +13,7 @@ from polity_cli.cli.common.new_node import first_steps, is_new_node
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import printable
 from polity_cli.doctor.checks import run_checks
-from polity_cli.doctor.configuration import check_hidden_file
+from polity_cli.doctor.configuration import check_ignored_settings
 from polity_cli.doctor.finding import FAIL, Finding
 from polity_cli.doctor.text import label_of, labels_at, verdict
 from polity_cli.errors import SerfError, Unfit
@@ -37,7 +37,7 @@ def doctor(as_json: bool, location: Location) -> int:
     with open_invocation("doctor", Options(as_json=as_json, location=location)) as invocation:
         load = cache(location.settings)  # a pipe can be read only once
         with waiting_for("Serf and the voters to answer the checks"):
-            findings = [*run_checks(load), *check_hidden_file(location.config)]
+            findings = [*run_checks(load), *check_ignored_settings(location.config)]
         failed = [finding.check for finding in findings if finding.level == FAIL]
         shown = [finding for finding in findings if finding.applies]
         error = None

@@ -9,7 +9,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, CommandGroup, Location, Options, json_option, with_location
 from polity_cli.core.client.client import Client
-from polity_cli.core.config.environment import SYSTEM_CONFIG, user_config_path
+from polity_cli.core.config.environment import SYSTEM_CONFIG, own_config_path
 from polity_cli.core.config.settings import Settings
 from polity_cli.doctor.agent_process import other_agent_user
 from polity_cli.doctor.finding import OK
@@ -61,7 +61,7 @@ def send_test(as_json: bool, location: Location) -> int:
             raise BadConfiguration("the configuration has no [notify] table", hint=_how_to_add(settings))
         node, warnings = _ask_agents(settings)
         channel = Channel(table, node, Stop())
-        where = f"in the [notify] table of {settings.config}"
+        where = f"in the [notify] table of {settings.file_with('notify')}"
         try:
             with waiting_for("the delivery of the test message"):
                 channel.send(sample_message(table, node))
@@ -81,11 +81,12 @@ def send_test(as_json: bool, location: Location) -> int:
 
 
 def _how_to_add(settings: Settings) -> str:
-    """Return where [notify] belongs. A new system file would hide the settings of another user's agent."""
-    if settings.config != SYSTEM_CONFIG and (user := other_agent_user(settings)):
+    """Return where [notify] belongs, which is a file that the agent reads."""
+    if SYSTEM_CONFIG not in settings.config_files and (user := other_agent_user(settings)):
         return f"run this command as {user}, because `polity agent` reads that user's configuration file"
-    new_file = SYSTEM_CONFIG if os.geteuid() == 0 else user_config_path(os.environ)
-    return f"add [notify] with a url to {settings.config or new_file}"
+    is_system_wide = other_agent_user(settings) or (os.geteuid() == 0 and not settings.config)
+    path = SYSTEM_CONFIG if is_system_wide else own_config_path(settings.config_files, os.environ)
+    return f"add [notify] with a url to {path}"
 
 
 @waiting_for("the agents to confirm that they send notifications")

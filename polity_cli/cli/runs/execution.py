@@ -57,7 +57,7 @@ def execute(
 ) -> int:
     """Run the job, write its report to the file `report`, and return the exit code."""
     started = monotonic()
-    frontend = TerminalFrontend(spec, verbose=options.verbose, location=options.location)
+    frontend = TerminalFrontend(spec, verbose=options.verbose)
     client = Client(options.location.settings())
     new_work = partial(new_command or SupervisedCommand, cancelled_by=lambda: frontend.interruption.signal)
     runs = CommandRuns(client, frontend, new_work, options.location.settings, _FAILURES)
@@ -70,7 +70,6 @@ def execute(
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
         offer_demo(error, client.settings)
-        options.location.explain(error)
         code, reason = _report_failure(error, frontend.interruption, runs, spec, conflict_exit_code)
         if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
-from polity_cli.cli.common.options import Location
 from polity_cli.cli.common.progress import WAITING_FOR_VOTERS, ProgressLine
 from polity_cli.cli.common.terminal import status_line
 from polity_cli.core.client.client import Client
@@ -23,12 +22,11 @@ from polity_cli.system.stop import Stop
 class TerminalFrontend(Frontend):
     """Shows progress on stderr, and stops the run at a signal."""
 
-    def __init__(self, spec: RunSpec, *, verbose: bool, location: Location | None = None) -> None:
+    def __init__(self, spec: RunSpec, *, verbose: bool) -> None:
         # SIGUSR1 and SIGUSR2 are meant for the command, which does not run yet.
         self.interruption = Interruption(signal.SIGUSR1, signal.SIGUSR2)
         super().__init__(self.interruption)
         self._current_interruption = self.interruption
-        self._location = location or Location()
         self._rolled_back: set[str] = set()
         self._progress = ProgressLine(verbose=verbose, started=monotonic())
         # cron mails every line of output, so a run for a slot is quiet unless stderr is a terminal.
@@ -79,9 +77,6 @@ class TerminalFrontend(Frontend):
         finally:
             interruption.defer_signals()  # stops its timer
             status_line.stop()
-
-    def explain(self, error: PolityError) -> None:
-        self._location.explain(error)
 
     def show_progress(self, text: str) -> None:
         self._progress.note(text)

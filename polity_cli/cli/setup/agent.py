@@ -17,11 +17,10 @@ from polity_cli.cli.common.options import Command, Location, with_location
 from polity_cli.cli.common.terminal import print_error, printable, say, write_answer
 from polity_cli.core.config.agent_warnings import cron_warnings, state_dir_warning
 from polity_cli.core.config.environment import standard_state_dir
-from polity_cli.core.config.hidden_file import find_hidden_file
 from polity_cli.core.config.settings import FEWEST_VOTERS, Settings, load
 from polity_cli.core.transport.presence import ask_presence
 from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
-from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
 
@@ -143,7 +142,7 @@ def agent(
             )
         given = {"vote": "" if vote else None, "expect": expect, "zone": zone, **location._asdict()}
         options = {key: str(value) for key, value in given.items() if value is not None}
-        return _install(options, location) if install else _uninstall(options)
+        return _install(options) if install else _uninstall(options)
     if stop and (detach or check or reload):
         raise BadInput(
             "--stop cannot be combined with --detach, --check or --reload",
@@ -156,26 +155,22 @@ def agent(
     if check:
         for policy in load_settings().roles:
             _show(policy.summary)
-        _warn_of_hidden_file(location)
     elif reload:
-        _warn_of_hidden_file(location)
         _reload(load_settings())
     elif detach:
         _detach(load_settings, serve, location)
     elif stop:
         _stop(load_settings())
     else:
-        _warn_of_hidden_file(location)
         _record_xdg_state_dir(load_settings)
         serve(AgentLaunch())
     return 0
 
 
-def _install(options: dict[str, str], location: Location) -> int:
+def _install(options: dict[str, str]) -> int:
     from polity_cli.agent.install import installer  # noqa: PLC0415 - see the top of this file
 
     problems = installer.install(options, _show)
-    _warn_of_hidden_file(location)
     for problem in problems:
         if isinstance(problem, installer.NotInstalled):
             raise problem
@@ -230,8 +225,6 @@ def _detach(
         if has_terminal:
             for line in detach_report.describe(result, settings):
                 say(line)
-        if has_terminal or result.is_new:  # cron must not send a mail every minute
-            _warn_of_hidden_file(location)
 
     if running.log and running.uid == os.geteuid():
         with suppress(OSError):  # `cron_warnings` reports it if that matters
@@ -241,7 +234,6 @@ def _detach(
 
     # If the agent has another directory than this shell, saving the shell's would lose the votes.
     if warning := state_dir_warning(settings, running.log, running.uid):
-        location.explain(warning)
         print_error(warning)
     elif has_terminal and running.log:
         for warning in cron_warnings(settings, load_settings):
@@ -281,8 +273,3 @@ def _reload(settings: Settings) -> None:
     from polity_cli.agent.reload import reload_agent  # noqa: PLC0415 - see the top of this file
 
     write_answer(printable(f"reloaded the agent, {reload_agent(settings).process}"))
-
-
-def _warn_of_hidden_file(location: Location) -> None:
-    if hidden := find_hidden_file(location.config):
-        print_error(BadConfiguration(hidden.text, hint=hidden.hint))

@@ -1,8 +1,8 @@
 """Records where a user's agent keeps its votes, in a place that cron's commands find too.
 
 Cron lacks the variables of the user's shell. If it restarted all agents in an empty directory after a power
-cut, they would bootstrap a second cluster. A setting would not prevent that, because /etc/polity/polity.toml
-can hide the user's file at any time.
+cut, they would bootstrap a second cluster. A setting would not prevent that, because the shell may read
+another configuration file than cron.
 
 A record is a file with one line, named after the namespace, Serf's RPC port and the host. Serf's address has
 several spellings, and hosts may share a home directory.

@@ -5,8 +5,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_path, variable
-from polity_cli.core.config.file import read_config
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_paths, variable
+from polity_cli.core.config.merge import merge_files
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.serf.connection import parse_address
@@ -37,15 +37,12 @@ def target_of_command(words: Sequence[str], environ: Mapping[str, str], folder: 
     if arguments is None:
         return None
 
-    config_home = os.path.join(environ.get("HOME", "/"), ".config")
-    environ = {"XDG_CONFIG_HOME": config_home, **environ}
-    own = os.path.join(environ["XDG_CONFIG_HOME"], "polity", "polity.toml")
-    path = config_path(_option(arguments, "--config"), environ, user_file=own)
-    path = os.path.join(folder, path)
+    names = config_paths(_option(arguments, "--config"), environ, environ.get("HOME", "/"))
+    paths = [os.path.join(folder, name) for name in names]
+    readable = [path for path in paths if os.path.isfile(path) and os.access(path, os.R_OK)]
     from_file = {}
-    if os.path.isfile(path):
-        with suppress(BadConfiguration):
-            from_file = read_config(path).values
+    with suppress(BadConfiguration):
+        from_file = merge_files(readable).values
 
     namespace = _option(arguments, "--namespace") or variable(environ, "POLITY_NAMESPACE")
     rpc_addr = _option(arguments, "--rpc-addr") or variable(environ, "SERF_RPC_ADDR")

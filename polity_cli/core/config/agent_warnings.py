@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from polity_cli.core.config.agent_target import target_at
-from polity_cli.core.config.file import read_config
+from polity_cli.core.config.environment import own_config_path
 from polity_cli.core.config.paths import is_in_use
 from polity_cli.core.config.settings import Settings
 from polity_cli.errors import BadConfiguration, BadInput
@@ -91,11 +91,11 @@ def _warning(effect: str, hint: str, *variables: str) -> BadConfiguration:
 
 def _save_hint(key: str, value: str, settings: Settings) -> str:
     line = f"`{key} = {json.dumps(value, ensure_ascii=False)}`"
-    path = settings.config
-    if not path:
+    path = settings.sources.get(key) or own_config_path(settings.config_files, {})
+    if not os.path.exists(path):
         return f"add the line {line} at the top of ~/.config/polity/polity.toml (create it if necessary)"
     as_root = "" if os.access(path, os.W_OK) else "as root, "
-    if key in read_config(path).values:  # a second line with that key would make the file invalid
+    if key in settings.sources:  # a second line with that key would make the file invalid
         return f"{as_root}change the line for {key} to {line} in {path}"
     return f"{as_root}add the line {line} at the top of {path}"
 

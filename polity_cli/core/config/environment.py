@@ -5,7 +5,7 @@ The hook imports this module for every Serf query, so it avoids importing the co
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
@@ -20,15 +20,15 @@ _NO_HOME = "/nonexistent"
 def load_for_voter(environ: Mapping[str, str] = os.environ) -> tuple[str, str]:
     """Return the state directory and the namespace, the only settings that a voter needs.
 
-    Reads the configuration file only if the environment lacks either setting.
+    Reads the configuration files only if the environment lacks either setting.
     """
     state_dir = variable(environ, "POLITY_STATE_DIR")
     namespace = variable(environ, "POLITY_NAMESPACE")
     if not state_dir or not namespace:
         # The handler that `polity serf-config` prints sets both variables, so the hook rarely needs tomllib.
-        from polity_cli.core.config.file import read_config  # noqa: PLC0415
+        from polity_cli.core.config.merge import merge_files  # noqa: PLC0415
 
-        from_file = read_config(config_path(None, environ)).values
+        from_file = merge_files(config_paths(None, environ)).values
         namespace = namespace or from_file.get("namespace") or DEFAULT_NAMESPACE
         rpc_addr = variable(environ, "SERF_RPC_ADDR") or from_file.get("rpc_addr")
         state_dir = state_dir or from_file.get("state_dir") or default_state_dir(environ, namespace, rpc_addr)
@@ -90,25 +90,37 @@ def standard_state_dir(environ: Mapping[str, str]) -> str:
     return os.path.normpath(os.path.join(home, "polity"))
 
 
-def config_path(option: str | None, environ: Mapping[str, str], user_file: str = "") -> str:
-    """Return the path of the configuration file, or "" if there is no file.
+def config_paths(option: str | None, environ: Mapping[str, str], home: str = "") -> tuple[str, ...]:
+    """Return the configuration files to read, with the system's before the user's.
 
-    `option` is `--config`. `user_file` replaces this user's own file, for the command of another user.
+    `option` is `--config`. `home` is the home directory, for the command of another user.
     """
     if named := option or variable(environ, "POLITY_CONFIG"):
-        return expanded(named)
-    for path in (SYSTEM_CONFIG, user_file or user_config_path(environ)):
-        if os.path.exists(path):
-            return expanded(path)
-    return ""
+        return (expanded(named),)
+    own = user_config_path(environ, home)
+    if not os.path.exists(SYSTEM_CONFIG):
+        return (own,) if os.path.exists(own) else ()
+    # Root's commands must agree with its units, and under sudo HOME may be another user's.
+    is_root = home == "/root" if home else os.geteuid() == 0
+    if is_root or not os.path.exists(own) or os.path.samefile(own, SYSTEM_CONFIG):
+        return (SYSTEM_CONFIG,)
+    return SYSTEM_CONFIG, own
 
 
-def user_config_path(environ: Mapping[str, str]) -> str:
-    """Return the path of the user's own configuration file, which applies only if SYSTEM_CONFIG is absent.
+def own_config_path(paths: Sequence[str], environ: Mapping[str, str]) -> str:
+    """Return the file to which a user who reads `paths` adds settings. It may not exist yet."""
+    is_named = variable(environ, "POLITY_CONFIG")
+    if paths and (paths[-1] != SYSTEM_CONFIG or is_named or os.geteuid() == 0):
+        return paths[-1]
+    return user_config_path(environ)
+
+
+def user_config_path(environ: Mapping[str, str], home: str = "") -> str:
+    """Return the path of the user's own configuration file.
 
     Unless XDG_CONFIG_HOME has such a file, the shell reads the same one as cron, which lacks that variable.
     """
-    standard = expand_home("~/.config/polity/polity.toml")
+    standard = expand_home(f"{home or '~'}/.config/polity/polity.toml")
     if not environ.get("XDG_CONFIG_HOME"):
         return standard
     path = os.path.join(environ["XDG_CONFIG_HOME"], "polity", "polity.toml")

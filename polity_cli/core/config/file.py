@@ -60,8 +60,8 @@ class ConfigFile(NamedTuple):
 
 
 def read_config(path: str) -> ConfigFile:
-    """Read the configuration file. An empty `path` means that there is no file. Raises BadConfiguration."""
-    document = _read_toml(path) if path else {}
+    """Read one configuration file. Raises BadConfiguration."""
+    document = _read_toml(path)
     tables: dict[str, dict[str, object]] = {}
     for name in _TABLES:
         if name not in document:

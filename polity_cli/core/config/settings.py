@@ -1,4 +1,4 @@
-"""Combines options, environment variables and the configuration file, in that order of precedence."""
+"""Combines options, environment variables and the configuration files, in that order of precedence."""
 
 import os
 import re
@@ -10,14 +10,15 @@ from polity_cli.core.config.duration import duration_setting
 from polity_cli.core.config.environment import (
     DEFAULT_NAMESPACE,
     check_namespace,
-    config_path,
+    config_paths,
     default_state_dir,
     unquoted,
     variable,
 )
 from polity_cli.core.config.failover import FailoverPolicy, failover_policies, is_candidate_table
-from polity_cli.core.config.file import locate, read_config, read_text, setting_error
+from polity_cli.core.config.file import locate, read_text, setting_error
 from polity_cli.core.config.http import HttpSettings, http_settings
+from polity_cli.core.config.merge import MergedConfig, merge_files
 from polity_cli.core.config.notify import NotifySettings, notify_settings
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.watch import WatchSettings, watch_settings
@@ -64,10 +65,11 @@ class ReconcileSettings(NamedTuple):
 class Settings(NamedTuple):
     """All settings. `rpc_auth` is the token for Serf's RPC, and `rpc_auth_file` the path of its file.
 
-    `config` is the path of the configuration file that was read, or None. `watch`, `direct` and `http` come
-    from the tables of the same names, and are None if the table is absent; for `direct` that means the
-    defaults. `roles` has an entry for each table [roles.NAME]. `rpc_user` is the user that Serf runs as.
-    `log_level` is that of the file; `system/log.py` lets POLITY_LOG_LEVEL override it.
+    `config_files` are the configuration files that were read, and `config` is the last of them, or None.
+    `sources` is that of `MergedConfig`. `watch`, `direct` and `http` come from the tables of the same names,
+    and are None if the table is absent; for `direct` that means the defaults. `roles` has an entry for each
+    table [roles.NAME]. `rpc_user` is the user that Serf runs as. `log_level` is that of the files;
+    `system/log.py` lets POLITY_LOG_LEVEL override it.
     """
 
     rpc_addr: str
@@ -85,6 +87,12 @@ class Settings(NamedTuple):
     notify: NotifySettings | None = None
     log_level: str = DEFAULT_LOG_LEVEL
     zone: str = ""
+    config_files: tuple[str, ...] = ()
+    sources: Mapping[str, str] = {}
+
+    def file_with(self, key: str) -> str | None:
+        """Return the configuration file that has a key or a table, such as "zone" or "roles.web"."""
+        return self.sources.get(key, self.config)
 
     @property
     def failover_roles(self) -> tuple[FailoverPolicy, ...]:
@@ -119,21 +127,21 @@ def load(
         "namespace": namespace,
         "zone": zone,
     }
-    path = config_path(config, environ)
-    from_file, tables = read_config(path)
+    paths = config_paths(config, environ)
+    from_file, tables, sources = merged = merge_files(paths)
     for key, check in ("namespace", check_namespace), ("zone", check_zone):
         if key in from_file:
             try:
                 check(from_file[key])
             except BadInput as error:
-                raise setting_error(path, key, str(error), error.hint) from None
+                raise setting_error(sources[key], key, str(error), error.hint) from None
     values = {
         key: options.get(key) or variable(environ, name) or from_file.get(key)
         for key, name in _VARIABLES.items()
     }
     address = (values["rpc_addr"] or DEFAULT_RPC_ADDR).strip()
-    token_file = expanded(values["rpc_auth_file"] or "") or _default_token_file(address, path)
-    http = http_settings(tables["http"], path) if "http" in tables else None
+    token_file = expanded(values["rpc_auth_file"] or "") or _default_token_file(address, paths)
+    http = http_settings(tables["http"], sources["http"]) if "http" in tables else None
     return Settings(
         rpc_addr=address,
         rpc_auth=_read_token(rpc_auth_file, token_file, environ, http),
@@ -143,14 +151,16 @@ def load(
             values["state_dir"] or default_state_dir(environ, values["namespace"], values["rpc_addr"])
         ),
         namespace=check_namespace(values["namespace"] or DEFAULT_NAMESPACE),
-        config=path or None,
-        reconcile=_reconcile_settings(tables.get("voters", {}), path, environ),
-        direct=direct_settings(tables["direct"], path) if "direct" in tables else None,
+        config=paths[-1] if paths else None,
+        config_files=paths,
+        sources=sources,
+        reconcile=_reconcile_settings(tables.get("voters", {}), sources.get("voters", ""), environ),
+        direct=direct_settings(tables["direct"], sources["direct"]) if "direct" in tables else None,
         http=http,
-        watch=watch_settings(tables["watch"], path) if "watch" in tables else None,
-        notify=notify_settings(tables["notify"], path) if "notify" in tables else None,
-        roles=failover_policies(tables.get("roles", {}), path),
-        log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), path),
+        watch=watch_settings(tables["watch"], sources["watch"]) if "watch" in tables else None,
+        notify=notify_settings(tables["notify"], sources["notify"]) if "notify" in tables else None,
+        roles=tuple(policy for path in paths for policy in _policies_from(path, merged)),
+        log_level=_log_level(from_file.get("log_level", DEFAULT_LOG_LEVEL), sources.get("log_level", "")),
         zone=check_zone(values["zone"] or ""),
     )
 
@@ -167,13 +177,13 @@ def check_zone(name: str) -> str:
 
 
 def has_roles(environ: Mapping[str, str] = os.environ) -> bool:
-    """Return whether the configuration file has any table [roles.NAME]."""
-    return bool(read_config(config_path(None, environ)).tables.get("roles"))
+    """Return whether the configuration has any table [roles.NAME]."""
+    return bool(merge_files(config_paths(None, environ)).tables.get("roles"))
 
 
 def is_candidate(role: str, environ: Mapping[str, str] = os.environ) -> bool:
     """Return whether the table [roles.ROLE] makes this node a candidate, without validating the table."""
-    tables = read_config(config_path(None, environ)).tables.get("roles", {})
+    tables = merge_files(config_paths(None, environ)).tables.get("roles", {})
     return any(
         isinstance(table, dict) and is_candidate_table(table)
         for name, table in tables.items()
@@ -188,7 +198,7 @@ def environment_warnings(settings: Settings, subject: str) -> list[str]:
         warnings.append(
             f"{subject} does not inherit SERF_RPC_AUTH from your shell. Set rpc_auth_file in polity.toml"
         )
-    if os.environ.get("POLITY_RPC_USER") and "rpc_user" not in read_config(settings.config or "").values:
+    if os.environ.get("POLITY_RPC_USER") and "rpc_user" not in settings.sources:
         warnings.append(
             f"{subject} does not inherit POLITY_RPC_USER from your shell. Set rpc_user in polity.toml"
         )
@@ -198,6 +208,13 @@ def environment_warnings(settings: Settings, subject: str) -> list[str]:
 def namespace_option(namespace: str) -> str:
     """Return the `--namespace` option for a command in a hint, or "" for the default namespace."""
     return "" if namespace == DEFAULT_NAMESPACE else f" --namespace {namespace}"
+
+
+def _policies_from(path: str, merged: MergedConfig) -> tuple[FailoverPolicy, ...]:
+    """Parse the [roles.NAME] tables that one of the files supplies. Raises BadConfiguration."""
+    roles = merged.tables["roles"]
+    names = [name for name in roles if merged.sources[f"roles.{composed(name)}"] == path]
+    return failover_policies({name: roles[name] for name in names}, path)
 
 
 def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[str, str]) -> ReconcileSettings:
@@ -230,12 +247,12 @@ def _log_level(name: str, path: str) -> str:
     return name.lower()
 
 
-def _default_token_file(rpc_addr: str, config: str) -> str | None:
+def _default_token_file(rpc_addr: str, config_files: tuple[str, ...]) -> str | None:
     """Return the token file of a protected node, so that a replaced or second configuration file works too.
 
     A Serf agent without a token rejects every token, so a leftover token file alone is not enough.
     """
-    is_local_serf = rpc_addr in (DEFAULT_RPC_ADDR, "localhost:7373") and config != os.devnull
+    is_local_serf = rpc_addr in (DEFAULT_RPC_ADDR, "localhost:7373") and os.devnull not in config_files
     return _PROTECTION_FILES[0] if is_local_serf and all(map(os.path.exists, _PROTECTION_FILES)) else None
 
 

@@ -18,6 +18,7 @@ def table_warning(settings: Settings, role: str, environ: Mapping[str, str] = os
     if (table := settings.misspelt_table(role)) is not None:
         why = "it has an invisible character" if invisible_in(role) else "names are case-sensitive"
         return f"the [roles.{table}] table does not apply to {shell_word(role)}: {why}"
+    # Root reads only the system's file.
     if settings.config == SYSTEM_CONFIG and not _has_only_if(settings, role):
         hidden = user_config_path(environ)
         if _file_has_only_if(hidden, role):

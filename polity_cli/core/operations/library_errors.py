@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from inspect import isfunction
 from typing import TypeVar
 
-from polity_cli.core.config.hidden_file import note_hidden_file
 from polity_cli.errors import PolityError
 from polity_cli.hints import library_text, text_of
 
@@ -22,7 +21,6 @@ def library_errors() -> Iterator[None]:
     try:
         yield
     except PolityError as error:
-        note_hidden_file(error)
         cause: BaseException | None = error
         while isinstance(cause, PolityError):
             cause.args = (library_text(text_of(cause)),)

@@ -19,8 +19,11 @@ def event_handlers(settings: Settings) -> list[str]:
     """Return the entries for Serf's setting `event_handlers`. Raises BadConfiguration."""
     query_handler = event_handler = handler_command(settings)
     if settings.roles and settings.config:
-        # Only the event handler reads the [roles.NAME] tables.
-        event_handler = f"POLITY_CONFIG={shlex.quote(os.path.abspath(settings.config))} {query_handler}"
+        # Only the event handler reads the [roles.NAME] tables. POLITY_CONFIG would exclude the system's file.
+        name, path = "POLITY_CONFIG", os.path.abspath(settings.config)
+        if len(settings.config_files) > 1:
+            name, path = "XDG_CONFIG_HOME", os.path.dirname(os.path.dirname(path))
+        event_handler = f"{name}={shlex.quote(path)} {query_handler}"
     return [
         f"query:{settings.namespace}={query_handler}",
         f"user:{settings.namespace}={event_handler}",

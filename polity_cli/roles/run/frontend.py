@@ -6,7 +6,6 @@ from contextlib import AbstractContextManager, contextmanager
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session, SessionOptions
-from polity_cli.core.config.hidden_file import note_hidden_file
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.hints import library_text
@@ -44,10 +43,6 @@ class Frontend:
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         """Inspect a tenure that was given to this node before the run replaces it. May raise PolityError."""
-
-    def explain(self, error: PolityError) -> None:
-        """Add a note to an error that an ignored configuration file may have caused."""
-        note_hidden_file(error)
 
     def show_progress(self, text: str) -> None:
         """Show what the run is currently waiting for."""

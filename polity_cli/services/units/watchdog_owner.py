@@ -18,8 +18,8 @@ from contextlib import suppress
 from glob import glob
 from typing import NamedTuple, NoReturn
 
-from polity_cli.core.config.environment import config_path
-from polity_cli.core.config.file import read_config
+from polity_cli.core.config.environment import config_paths
+from polity_cli.core.config.merge import merge_files
 from polity_cli.errors import BadConfiguration
 from polity_cli.services.units.fences import watchdog_devices
 from polity_cli.services.units.fences.watchdog_devices import Candidate, Device, read
@@ -45,7 +45,7 @@ class Claim(NamedTuple):
 
 def configured_device() -> str:
     """Read the setting `watchdog_device`. Raises BadConfiguration."""
-    return read_config(config_path(None, os.environ)).values.get("watchdog_device", "")
+    return merge_files(config_paths(None, os.environ)).values.get("watchdog_device", "")
 
 
 class WatchdogSelector:

@@ -14,6 +14,7 @@ from polity_cli.core.config.settings import load
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration, BadInput
 from tests.support.homes import add_ledger
+from tests.support.homes import config_files as config_files
 from tests.support.homes import home as home
 
 SERF = {"SERF_RPC_ADDR": "127.0.0.1:7400", "SERF_RPC_AUTH": "secret"}
@@ -82,6 +83,36 @@ def test_cron_gets_the_settings_of_the_shell_and_a_repetition_changes_nothing(no
     for environ in shell, {}:
         node.install(environ)
         assert (node.crontab, node.config.read_text()) == before
+
+
+def test_the_settings_go_into_the_users_file_beside_the_systems(node, config_files):
+    system, _ = config_files("[roles.a]", None)
+    assert node.install(SERF) == "--vote --expect 3"
+    in_cron = load(environ={})
+    assert (in_cron.rpc_addr, in_cron.rpc_auth, len(in_cron.roles)) == ("127.0.0.1:7400", "secret", 1)
+    assert system not in (in_cron.sources["rpc_addr"], in_cron.sources["rpc_auth_file"])
+
+
+def test_a_setting_that_the_systems_file_would_override_is_refused(node, config_files):
+    _, own = config_files('rpc_addr = "127.0.0.1:1"', None)
+    with pytest.raises(BadConfiguration, match="sets rpc_addr to another value") as refusal:
+        node.install(SERF)
+    assert f" POLITY_CONFIG={own} " in refusal.value.hint
+    node.config.touch()
+    node.crontab = f"POLITY_CONFIG={own}\n"
+    node.install(SERF | {"POLITY_CONFIG": own})
+    assert node.agents()[0][:2] == ("127.0.0.1:7400", "secret")
+
+
+def test_the_agent_loses_neither_the_systems_file_nor_one_that_cron_cannot_find(node, config_files, home):
+    (hidden := home / "xdg/polity/polity.toml").parent.mkdir(parents=True)
+    hidden.write_text("[roles.b]")
+    config_files("[roles.a]", None)
+    shell = {"XDG_CONFIG_HOME": f"{home}/xdg"}
+    with pytest.raises(BadConfiguration, match="cron lacks XDG_CONFIG_HOME"):
+        node.install(shell)
+    hidden.rename(node.config)
+    assert node.install(shell) == "--vote --expect 3"
 
 
 def test_options_last_until_they_are_replaced(node):

@@ -17,6 +17,7 @@ def warning(tmp_path, monkeypatch):
     """Return a function that writes the system's and the user's file, and returns the warning for `web`."""
     system, user = tmp_path / "system.toml", tmp_path / "polity" / "polity.toml"
     user.parent.mkdir()
+    monkeypatch.setattr("os.geteuid", lambda: 0)
     for module in environment, table_warnings:
         monkeypatch.setattr(module, "SYSTEM_CONFIG", str(system))
 
@@ -32,7 +33,9 @@ def warning(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("system_text", ["", "[roles.web]\npriority = 1\n"])
-def test_an_only_if_that_the_systems_file_hides_is_reported_and_the_hint_ends_that(warning, system_text):
+def test_an_only_if_that_the_systems_file_hides_from_root_is_reported_and_the_hint_ends_that(
+    warning, system_text
+):
     text = warning(system_text, ONLY_IF)
     assert text.startswith(f"the only_if for web in {warning.user_file} does not apply")
     assert text.endswith(f"set POLITY_CONFIG={warning.user_file}")

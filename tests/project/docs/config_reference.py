@@ -18,16 +18,16 @@ polity works without a configuration file. The [sample file](../samples/polity.t
 
 ## Your configuration file
 
-Unless `--config` or `POLITY_CONFIG` selects a file, polity reads only the first of these that exists.
-`polity doctor` shows which one is in use. If there is none, create the file and its directory:
+Unless `--config` or `POLITY_CONFIG` selects a single file, polity reads these two. `polity doctor` shows
+which are in use. If you have none, create the file and its directory:
 
 | File | Create it if |
 | --- | --- |
 | `/etc/polity/polity.toml` | root runs `polity agent`. The Debian package creates it for you |
 | `~/.config/polity/polity.toml`, unless `$XDG_CONFIG_HOME` has one | you run the agent, as with pipx |
 
-**Creating `/etc/polity/polity.toml` hides every user's own file.** If that has Serf's RPC address or token,
-the user's elections fail. The error and that user's `polity doctor` then report the ignored file.
+A key or table in your file replaces the system's key or whole table of that name, except that the system's
+`rpc_*`, `state_dir` and `namespace` win. Root reads only the system's file, if that exists.
 
 ## Reloading
 

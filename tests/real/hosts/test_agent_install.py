@@ -125,7 +125,7 @@ def test_a_refused_installation_changes_nothing(site):
     assert "token" in refusal(f"{SERF_ENV} SERF_RPC_AUTH=wrong {INSTALL}", 7)
     assert "not a writable directory" in refusal(f"{SERF_ENV} {INSTALL} --state-dir /srv/votes")
     assert f"HOME={HOME}" in refusal(f"HOME=/tmp {SERF_ENV} {INSTALL}")
-    host.install("/etc/polity/polity.toml", "")
+    host.install("/etc/polity/polity.toml", 'rpc_addr = "127.0.0.1:1"\n')
     hint = refusal(f"{SERF_ENV} {INSTALL}")
 
     variable = re.search(r"POLITY_CONFIG=(\S+)", hint)

@@ -51,19 +51,13 @@ def test_the_guides_settings_take_effect_with_a_reload(host):
     wait_for(lambda: "primary: db1" in host.run(f"cat {HOME}/changes").stdout, 30, "the watcher")
 
 
-def test_a_hidden_file_is_never_silent(host):
-    host.install("/etc/polity/polity.toml", "")
-    ignored = f"polity ignores {OWN_FILE}, which sets rpc_addr"
-    for command in "elect a --quiet", "run a -- true", "watch", "notify test", "agent --check":
-        assert host.run(as_ops(f"polity {command}")).stderr.count(ignored) == 1, command
-    for command in "agent --reload", "run a --wait-for 1 -- true":
-        assert ignored in "".join(host.run(as_ops(f"polity {command}")).stderr.splitlines()[:2]), command
-    finding = problems(host, as_ops("polity doctor --json"))["ignored file"]
-    variable = re.search(r"POLITY_CONFIG=\S+", finding["advice"])[0]
-    host.do(as_ops(f"export {variable}; polity elect a; polity agent --stop"))
-
-    assert ignored in host.run(as_ops(DETACH)).stderr
-    assert host.run(as_ops(DETACH)).stderr == ""
+def test_the_systems_file_leaves_the_users_settings_in_effect(host):
+    host.install("/etc/polity/polity.toml", '[roles.b]\nonly_if = "false"\n')
+    assert host.run(as_ops("polity elect a --quiet")).returncode == 0
+    assert host.run(as_ops("polity elect b --quiet")).returncode == 3
+    found = problems(host, as_ops("polity doctor --json"))
+    assert found["reload"]["text"].startswith("/etc/polity/polity.toml has changed")
+    assert "ignored file" not in found
 
 
 def test_other_users_are_kept_out_of_the_agents_files(host):

@@ -4,14 +4,11 @@ from polity_cli.core.config.only_if import CheckFailed
 from polity_cli.errors import (
     Busy,
     LostElection,
-    NoQuorum,
     NotFit,
     PolityError,
     SerfAuthError,
-    SerfError,
     SerfProtocolError,
     SerfUntrusted,
-    Unfit,
 )
 from polity_cli.hints import text_of
 from polity_cli.roles.run.conflicts import Halted
@@ -44,7 +41,6 @@ class WaitMessages:
         topic = why.cause if isinstance(why, CheckFailed) else str(why)
         if topic == self._last_topic:
             return
-        self._frontend.explain(why)
         hint = _hint_for(spec, why)
         self.report_once(f"standing by for {spec.role}: " + text_of(why), topic=topic, hint=hint)
 
@@ -53,8 +49,6 @@ def _hint_for(spec: RunSpec, why: PolityError) -> str:
     """Return a hint if an operator has to act. A hint turns the message into a warning."""
     if isinstance(why, Halted) or (isinstance(why, LostElection) and why.is_gone):
         return why.hint
-    if isinstance(why, SerfError | NoQuorum | Unfit) and (notes := getattr(why, "__notes__", ())):
-        return ". ".join(notes)
     if isinstance(why, SerfAuthError | SerfUntrusted | SerfProtocolError):
         return why.hint or "see `polity doctor`"
     # Applications usually show only warnings.
