@@ -4,7 +4,7 @@ import math
 import re
 from contextlib import suppress
 
-from polity_cli.errors import BadConfiguration
+from polity_cli.core.config.file import setting_error
 
 _SECONDS_IN = {
     1e-3: "ms millisecond milliseconds",
@@ -35,21 +35,19 @@ def seconds(value: object) -> float:
         number = float(text)
         if math.isfinite(number) and not text.startswith("-"):
             return number
-    parts = re.findall(_PART, text)
-    if not re.fullmatch(f"(?:{_PART})+", text) or any(unit not in _UNITS for _, unit in parts):
+    parts = re.findall(_PART, text) if re.fullmatch(f"(?:{_PART})+", text) else []
+    if not parts or any(unit not in _UNITS for _, unit in parts):
         raise ValueError("not a duration")
     return sum(float(count) * _UNITS[unit] for count, unit in parts)
 
 
 def duration_setting(source: str, key: str, value: object, minimum: float = 0) -> float:
-    """Return a setting's duration in seconds. `source` is its location. Raises BadConfiguration."""
+    """Return a setting's duration in seconds. `source` is its file or variable. Raises BadConfiguration."""
     with suppress(ValueError):
         duration_s = seconds(value)
         if minimum <= duration_s < 1e9:
             return duration_s
     above = " above 0" if minimum else ""
     name = key.rpartition(".")[2]  # the file already has the header of the table
-    raise BadConfiguration(
-        f"in {source}, {key} must be a number of seconds{above}, not {value!r}",
-        hint=f'write {name} = 60, or with a unit: {name} = "5m"',
-    )
+    message = f"{key} must be a number of seconds{above}, not {value!r}"
+    raise setting_error(source, key, message, f'write {name} = 60, or with a unit: {name} = "5m"')

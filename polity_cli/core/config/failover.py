@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from polity_cli.core.config.duration import duration_setting
-from polity_cli.core.config.file import locate, setting_error
+from polity_cli.core.config.file import setting_error
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, BadInput
@@ -89,7 +89,7 @@ def _parse_policy(role: str, table: object, path: str) -> FailoverPolicy:
                 hint = f'write [roles."{role}.{key}"] if that is the name of the role'
             raise setting_error(path, setting, f"there is an unknown setting {setting!r}", hint)
         if key in _DURATIONS:
-            values[key] = duration_setting(locate(path, setting), setting, value, _DURATIONS[key])
+            values[key] = duration_setting(path, setting, value, _DURATIONS[key])
         elif not _is_valid(key, value):
             expected, example = _KEYS[key]
             raise setting_error(

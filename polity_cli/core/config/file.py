@@ -25,6 +25,11 @@ _KEYS = (
 _TABLES = ("voters", "direct", "http", "watch", "notify", "roles")
 _VOTERS_KEYS = ("tend_every_s", "leave_grace_s", "strike_failed_after_s", "max_voters")
 
+# A line can be very long, so no pattern in this file may try several ways to match the same characters.
+_QUOTED = "\"[^\"]*\"|'[^']*'"
+_HEADER = rf"""\s*\[+((?:[^]["']|{_QUOTED})+)\]+\s*(#.*)?"""
+_ASSIGNMENT = rf"""((?:[^="'#]|{_QUOTED})+)="""
+
 # For a line that tomllib rejects, the first pattern that matches supplies the hint.
 _SYNTAX_HINTS = (
     ("^```", "remove the lines with ```, which mark a code block in Markdown"),
@@ -41,7 +46,7 @@ _SYNTAX_HINTS = (
     (r'=\s*"[^"]*\\', "the line has a backslash: write a path with /"),
     (r"=\s*\d+,\d", "write a decimal point: 1.5"),
     (r"=\s*0\d", "write the number without a leading zero"),
-    (r"=\s*\[?\s*[A-Za-z/~]", 'put strings in quotes: key = "text"'),
+    (r"=\s*(\[\s*)?[A-Za-z/~]", 'put strings in quotes: key = "text"'),
     (r"=\s*\d+\s*[A-Za-z%]", 'put a value with a unit in quotes: key = "5m"'),
 )
 _DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
@@ -162,20 +167,23 @@ def locate(path: str, key: str) -> str:
     """
     if not os.path.isfile(path):
         return path  # a pipe can be read only once
-    table = ""
+    prefix = ""
     try:
         lines = read_text(path).split("\n")
     except OSError:
         return path
     for number, line in enumerate(lines, 1):
-        header = re.match(r"\s*\[+\s*(.+?)\s*\]+\s*(#.*)?$", line)
-        name = re.match(r"""\s*(["']?)([^=]+?)\1\s*=""", line)
-        if header:
-            table = re.sub(r"""["']""", "", header[1])
-        current_key = table if header else f"{table}.{name[2]}".lstrip(".") if name else ""
-        if key == current_key or (header and table.startswith(f"{key}.")):
+        if header := re.fullmatch(_HEADER, line):
+            prefix = f"{_without_quotes(header[1])}."
+            if prefix.startswith(f"{key}."):
+                return f"{path}, line {number}"
+        elif (name := re.match(_ASSIGNMENT, line)) and key == prefix + _without_quotes(name[1]):
             return f"{path}, line {number}"
     return path
+
+
+def _without_quotes(name: str) -> str:
+    return re.sub(r"""["']""", "", name.strip())
 
 
 def setting_error(path: str, key: str, message: str, hint: str) -> BadConfiguration:

@@ -6,7 +6,7 @@ A webhook URL is a secret, so error messages never quote one.
 from typing import Any, NamedTuple
 
 from polity_cli.core.config.duration import duration_setting
-from polity_cli.core.config.file import check_keys, locate, resolve_path, setting_error
+from polity_cli.core.config.file import check_keys, resolve_path, setting_error
 
 URL_HINT = "write it as https://hooks.example.org/PATH, in ASCII and without spaces"
 _FORMATS = ("slack", "text")
@@ -64,7 +64,7 @@ def notify_settings(table: dict[str, object], path: str) -> NotifySettings:
 def _parse_value(path: str, key: str, value: object) -> Any:
     name = f"notify.{key}"
     if key.endswith("_s"):
-        return duration_setting(locate(path, name), name, value, 1e-3)
+        return duration_setting(path, name, value, 1e-3)
     if not isinstance(value, str) or not value.strip() or "\0" in value:
         raise setting_error(path, name, f"{name} must be a string", f'write {key} = "..."')
     if key.endswith("url") and not is_url(value):

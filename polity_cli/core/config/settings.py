@@ -16,7 +16,7 @@ from polity_cli.core.config.environment import (
     variable,
 )
 from polity_cli.core.config.failover import FailoverPolicy, failover_policies, is_candidate_table
-from polity_cli.core.config.file import locate, read_text, setting_error
+from polity_cli.core.config.file import read_text, setting_error
 from polity_cli.core.config.http import HttpSettings, http_settings
 from polity_cli.core.config.merge import MergedConfig, merge_files
 from polity_cli.core.config.notify import NotifySettings, notify_settings
@@ -230,8 +230,9 @@ def _reconcile_settings(table: dict[str, object], path: str, environ: Mapping[st
     for key, value in table.items():
         if key == "max_voters":
             continue
-        source = "POLITY_TEND" if override and key == "tend_every_s" else locate(path, f"voters.{key}")
-        durations[key] = duration_setting(source, key, value)
+        is_overridden = override and key == "tend_every_s"
+        source, name = ("POLITY_TEND", key) if is_overridden else (path, f"voters.{key}")
+        durations[key] = duration_setting(source, name, value)
     remove_after_s = durations.pop("strike_failed_after_s", 0) or None  # 0 means never
     explicit = frozenset(table.keys() & {"leave_grace_s", "strike_failed_after_s"})
     return ReconcileSettings(

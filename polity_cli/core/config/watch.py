@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from polity_cli.core.config.duration import duration_setting
-from polity_cli.core.config.file import check_keys, locate, resolve_path, setting_error
+from polity_cli.core.config.file import check_keys, resolve_path, setting_error
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput
 
@@ -59,7 +59,7 @@ def watch_settings(table: dict[str, object], path: str) -> WatchSettings:
             raise setting_error(path, f"watch.{key}", f"watch.{key} must be a string", f'write {key} = "..."')
     for key in _SECONDS:
         if key in values:
-            values[key] = duration_setting(locate(path, f"watch.{key}"), f"watch.{key}", values[key], 1e-3)
+            values[key] = duration_setting(path, f"watch.{key}", values[key], 1e-3)
     if "secret_file" in values:
         values["secret_file"] = resolve_path(path, str(values["secret_file"]))
     if not values.get("exec") and not values.get("webhook"):

@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.core.config.file import MAX_BYTES, MAX_DOTS, read_config
+from polity_cli.core.config.settings import load
 from polity_cli.errors import BadConfiguration
 
 TOO_DEEP = {
@@ -48,3 +49,27 @@ def test_the_size_limit_is_exact(tmp_path):
 def test_a_huge_number_is_a_configuration_error(tmp_path, prefix):
     with pytest.raises(BadConfiguration, match="number that is too long"):
         read(tmp_path, f"priority = {prefix}" + "1" * 5000)
+
+
+BLANK = " " * 300_000
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        pytest.param(f'{BLANK}\nlog_levl = "info"', "line 2, there is an unknown setting", id="blank"),
+        pytest.param(f"[{BLANK}voters{BLANK}]\ntypo{BLANK}= 1", "line 2, there is an unknown", id="header"),
+        pytest.param(f"zone = '''\n[{BLANK}\n'''\ntypo = 1", "line 4, there is an unknown", id="string"),
+        pytest.param(f"zone ={BLANK}!", "not valid TOML", id="syntax"),
+        pytest.param(f'[voters]\ntend_every_s = "{"1" * 300_000}!"', "line 2, voters.tend", id="duration"),
+        pytest.param(
+            "".join(f"[roles.r{n}]\ntakeover_delay = 1\n" for n in range(20_000)) + "typo = 1",
+            "line 40001, there is an unknown setting",
+            id="tables",
+        ),
+    ],
+)
+def test_a_mistake_in_a_large_file_is_reported_without_hanging(tmp_path, text, expected):
+    (path := tmp_path / "polity.toml").write_text(text)
+    with pytest.raises(BadConfiguration, match=expected):
+        load(config=str(path), environ={})

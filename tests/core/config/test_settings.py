@@ -304,7 +304,7 @@ def test_the_polity_tend_variable_overrides_the_voters_table(write: Path) -> Non
         ("[voters]\nleave_grace = 3", "unknown setting 'voters.leave_grace'"),
         (
             '[voters]\nleave_grace_s = "3 weeks"',
-            "line 2, leave_grace_s must be a number of seconds, not '3 weeks'",
+            "line 2, voters.leave_grace_s must be a number of seconds, not '3 weeks'",
         ),
         ("[voters]\nleave_grace_s = -1", "leave_grace_s must be a number"),
         ("[voters]\nleave_grace_s = nan", "leave_grace_s must be a number"),
