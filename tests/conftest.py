@@ -57,7 +57,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--voters", type=int, default=30, help="real agents in test_many_voters.py (default %(default)s)"
     )
     parser.addoption("--shuffle", metavar="SEED", help="run folders, files and tests in a random order")
-    parser.addoption("--all-servers", action="store_true", help="each kind of worker in test_web_servers.py")
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -4,7 +4,8 @@ on:
   push:
   pull_request:
   schedule:
-    - cron: "23 2 * * *"
+    - cron: "23 2 * * 1-6"
+    - cron: "23 2 * * 0" # also runs the tests of a release
   workflow_dispatch:
 
 permissions:
@@ -38,10 +39,10 @@ jobs:
       - run: env -u CI scripts/test
 
   all:
-    name: All tests of CI
+    name: All tests of CI, and weekly those of a release
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v5
         with:
@@ -54,3 +55,5 @@ jobs:
       # Some tests run polity as other users, who cannot enter the home directory.
       - run: sudo cp -r . /polity-ci
       - run: sudo CI=true /polity-ci/.ci/run
+      - if: github.event.schedule == '23 2 * * 0'
+        run: sudo /polity-ci/scripts/release models seeds alone tests

@@ -18,7 +18,8 @@ RECORDS_CALL = 'echo "ran $0 $*"; [ "$0" != "$FAILS" ]'
 def run(tmp_path):
     """Run a copy of the scripts, with stand-ins for the programs that they call."""
     programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
-    programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0", "git": "echo $DIRTY"}
+    programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
+    programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
     programs["micromamba"] = 'mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
     programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
     for name, text in programs.items():
@@ -27,6 +28,8 @@ def run(tmp_path):
         path.write_text(f"#!/bin/sh\n{text}\n")
         path.chmod(0o755)
     (tmp_path / "polity_cli").mkdir()
+    (tmp_path / "build").mkdir()
+    (tmp_path / "build/ci-passed").write_text("earlier\ntested\n")
     (tmp_path / "docs/reference").mkdir(parents=True)
     for name in ("scripts/release", "scripts/soak", "scripts/help.sh", "polity_cli/version.py"):
         shutil.copy(ROOT / name, tmp_path / name)
@@ -78,6 +81,33 @@ def test_a_manual_that_has_grown_is_not_released(run, tmp_path):
     (tmp_path / "docs/reference/locks.md").write_text("written " * 100_000)
     code, _, error = run("release", "check")
     assert (code, "Rewrite the rule" in error) == (1, True)
+
+
+def test_a_source_that_has_not_passed_ci_is_not_released(run):
+    code, commands, error = run("release", SOURCE="changed")
+    assert (code, commands, ".ci/run has not passed" in error) == (2, [], True)
+
+
+def test_a_release_repeats_no_test_of_ci_with_the_same_seeds(run):
+    commands = run("release", "models", "seeds", "alone", "tests")[1]
+    assert [" -m release and " in command for command in commands] == [True, False, True, True]
+    assert "-m seeded --first-seed 400" in commands[1]
+
+
+def test_the_source_id_ignores_only_the_version_and_the_pages(tmp_path):
+    shutil.copytree(ROOT / "scripts", tmp_path / "scripts")
+
+    def id_after_changing(name):
+        script = f"mkdir -p $(dirname {name}); echo 1 >>{name}; ! scripts/source-id && git add . && "
+        script += "git -c user.name=a -c user.email=a@example.org commit -qm change && scripts/source-id"
+        return subprocess.check_output(f"git init -q; {script}", shell=True, cwd=tmp_path)
+
+    first = id_after_changing("polity_cli/api.py")
+    assert {id_after_changing(name) for name in ("polity_cli/version.py", "README.md", "docs/a/b.md")} == {
+        first
+    }
+    changed = [id_after_changing(name) for name in ("polity_cli/api.py", "tests/a.py", "docs/samples/a")]
+    assert len({first, *changed}) == 4
 
 
 def test_uncommitted_changes_are_not_released(run):

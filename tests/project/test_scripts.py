@@ -71,11 +71,13 @@ def test_a_benchmark_installs_only_its_missing_packages(clone, monkeypatch):
 def test_the_long_tests_run_only_after_the_checks_and_quick_tests_have_passed(clone, fails, code, steps):
     stand_in(clone / "scripts/setup", "")
     stand_in(clone / "scripts/idle", 'exec "$@"')
+    stand_in(clone / "scripts/source-id", "echo tested")
     for name in ("check", "test"):
         stand_in(clone / "scripts" / name, 'echo "$0 $*" >>calls; case "$0 $*" in $FAILS) exit 1; esac')
     assert run(clone, ".ci/run", FAILS=fails).returncode == code
     calls = (clone / "calls").read_text().splitlines()
     assert len(calls) == steps
+    assert [path.read_text() for path in clone.glob("build/ci-passed")] == ([] if code else ["tested\n"])
     assert all("not quick" in call or "-m alone" in call for call in calls[2:])
 
 

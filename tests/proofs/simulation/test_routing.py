@@ -14,6 +14,7 @@ def test_a_routing_property_holds(claim):
     routing.simulate(claim)
 
 
+@pytest.mark.seeded
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRAWS)
 def test_holders_keep_their_invariants_while_agents_give_up_on_nodes(request, monkeypatch, name):

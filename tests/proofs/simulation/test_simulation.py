@@ -41,6 +41,7 @@ def test_invariants_hold_in_a_few_random_schedules(shape):
     assert failure is None, explain(failure)
 
 
+@pytest.mark.seeded
 @pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_invariants_hold_in_random_schedules(shape, request):

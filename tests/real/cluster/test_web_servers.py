@@ -1,6 +1,6 @@
 """The samples in real web servers with several workers on two nodes, while clients send requests.
 
-`--all-servers` runs every kind of worker.
+A release tests every kind of worker.
 """
 
 import os
@@ -33,7 +33,10 @@ _LIMIT_S = 90
 
 
 def pytest_generate_tests(metafunc):
-    metafunc.parametrize("kind", [*SERVERS, "uvicorn"] if metafunc.config.option.all_servers else IN_CI)
+    others = [kind for kind in (*SERVERS, "uvicorn") if kind not in IN_CI]
+    metafunc.parametrize(
+        "kind", [*IN_CI, *(pytest.param(kind, marks=pytest.mark.release) for kind in others)]
+    )
 
 
 class Server:

@@ -19,6 +19,7 @@ def test_a_service_is_back_after_its_own_lease(seed):
     assert simulate(seed, beside_a_long_lease(seed)).takeovers == 1
 
 
+@pytest.mark.seeded
 @pytest.mark.slow
 @pytest.mark.parametrize("draw", [under_a_command, beside_a_long_lease])
 def test_invariants_hold_under_random_voter_changes(request, draw):

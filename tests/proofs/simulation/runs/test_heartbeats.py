@@ -19,6 +19,7 @@ SHARE = 400
 """One schedule of each kind is run for this many of `--schedules`."""
 
 
+@pytest.mark.seeded
 @pytest.mark.slow
 @pytest.mark.parametrize("name", DRAWS)
 def test_invariants_hold_in_random_schedules(request, name):

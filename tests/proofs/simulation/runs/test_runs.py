@@ -26,6 +26,7 @@ SHARE = 10
 """One schedule of runs for this many of `--schedules`. Fewer would have too few take-overs."""
 
 
+@pytest.mark.seeded
 @pytest.mark.slow
 def test_no_two_commands_run_at_once_and_no_slot_is_run_twice(
     request: pytest.FixtureRequest,
