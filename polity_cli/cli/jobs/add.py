@@ -52,6 +52,8 @@ def _add(
     now = current_datetime(UTC)
     units = JobUnits.of(job.role)
     old = units.definition()
+    if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
+        _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     times = rescheduling(old, job.schedule, now)
     changes = install.plan(units, job._replace(since=times.since), own_program())
     data = _job_data(job, now) | {"change": times.effect, "files": changes.paths}

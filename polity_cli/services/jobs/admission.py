@@ -1,6 +1,8 @@
 """Checks for `polity job add` that a job can run on this node, and does not conflict with the cluster."""
 
 import os
+import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Callable, Container
@@ -82,6 +84,34 @@ def _syntax_error(job: JobDefinition) -> str:
     return " ".join(done.stderr.split()) if done.returncode else ""
 
 
+def pipeline_error(job: JobDefinition) -> BadInput | None:
+    """Return an error if the job's script has a pipeline, and does not say which of its failures count."""
+    if (
+        job.script is None
+        or "pipefail" in job.script
+        or "SHELL" in job.env_names
+        or not _has_pipe(job.script)
+    ):
+        return None
+    return BadInput(
+        f"{job.role} has a pipeline, so a run would count as done even if its first command fails",
+        hint="add `--env SHELL=/bin/bash`, and start the command with `set -o pipefail;`. If only the last "
+        "command matters, add `--env SHELL=/bin/sh`",
+    )
+
+
+def _has_pipe(script: str) -> bool:
+    """Return whether a script has a | that is not quoted, escaped, or part of || or >|."""
+    # With | as the only separator, a quoted '|' stays inside a token instead of looking like the operator.
+    lexer = shlex.shlex(re.sub(r"\|\||>\|", ";", script), posix=True)
+    lexer.whitespace, lexer.whitespace_split, lexer.commenters = "|", True, ""
+    try:
+        lexer.get_token()
+    except ValueError:  # an unclosed quote hides the rest
+        return False
+    return bool(lexer.instream.read(1))
+
+
 def _not_found_hint(name: str, shell_program: str | None) -> str:
     if shell_program:
         return f"a job does not inherit your PATH: use the full path, {shell_line([shell_program])}"
@@ -140,7 +170,14 @@ def check_cluster(
         raise _role_is_service_error(role)
     if _has_new_with_option(job) and job.with_service not in managed:
         _check_service(session, job, deadline)
-    return {node: report.work[0] for node, report in reports.items() if report.work and node != session.node}
+    others = {
+        node: report.work[0] for node, report in reports.items() if report.work and node != session.node
+    }
+    if (error := pipeline_error(job)) and not others and JobUnits.of(role).definition() is None:
+        use = uses.read(session, role, deadline)
+        if use is None or use.kind is not Kind.JOB:  # otherwise a node that does not answer may have the job
+            raise error
+    return others
 
 
 def _has_new_with_option(job: JobDefinition) -> bool:

@@ -120,6 +120,19 @@ def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     assert answer(db1, "job remove", "dump")["retired"]
 
 
+def test_a_pipeline_is_refused_only_in_a_job_that_no_node_has(site: Site) -> None:
+    db1, db2, _ = site.hosts
+    add = f"polity job add piped {NEVER} --shell 'false | cat' 2>&1"
+    refused = db1.run(add)
+    assert (refused.returncode, "set -o pipefail" in refused.stdout) == (2, True)
+    db1.do(f"polity job add piped {NEVER} --shell true")
+    assert "warning: piped has a pipeline" in db1.do(add)
+    assert "pipeline" not in db1.do(add)
+    assert "warning: piped has a pipeline" in db2.do(add)
+    for host in (db1, db2):
+        host.do("polity job remove piped")
+
+
 def test_only_root_and_the_job_can_read_its_variables(site: Site) -> None:
     db1, db2, db3 = site.hosts
     value = "s3cret %n $HOME \\ '\"\n"

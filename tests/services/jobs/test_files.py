@@ -228,3 +228,24 @@ def test_add_warns_about_a_suspicious_script_and_never_runs_it(
     admission.check_command(JOB._replace(argv=("/bin/sh", "-c", script)), warnings.append)
     assert [said in warning for warning in warnings] == ([True] if said else [])
     assert not (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize(
+    ("script", "is_refused"),
+    [
+        ("dump | gzip >db.gz", True),
+        ("dump|gzip", True),
+        ("cd /srv || exit; echo $# | cat", True),
+        ("size=$(dump | wc -c)", True),
+        ("dump | gzip # it's small", True),
+        ("set -o pipefail; dump | gzip", False),
+        ("dump || alert", False),
+        ("dump >|db", False),
+        (r"""psql -F '|' -c "a | b" -R\| """, False),
+        ("echo 'a | b", False),
+    ],
+)
+def test_a_pipeline_must_say_what_a_failure_means(script: str, is_refused: bool) -> None:
+    job = JOB._replace(argv=("/bin/sh", "-c", script), env=())
+    assert bool(admission.pipeline_error(job)) == is_refused
+    assert admission.pipeline_error(job._replace(env=("SHELL=/bin/sh",))) is None
