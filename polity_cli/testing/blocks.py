@@ -16,13 +16,13 @@ from polity_cli.core.operations.library_errors import library_errors
 from polity_cli.core.operations.seats import Seat, Seating, all_held, seat_name
 from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, RoleTaken, SlotTaken
 from polity_cli.library.hold import Hold
-from polity_cli.roles.run.conflicts import already_running_error
+from polity_cli.roles.run.conflicts import already_running_error, elected_here_error
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.holder import UNCONFIRMED
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.roles.run.slots.runs import slot_paused_error
 from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.roles.run.use import use_of
+from polity_cli.roles.run.use import belongs_to_runs, use_of
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
@@ -165,10 +165,14 @@ class FakeRun:
             raise skipped
         if seats[0].tenure.is_paused:
             raise paused(self.role, seats[0].tenure)
+        recorded = blocks.uses.get(self.role)
         for seat in seats:
             if self._may_take(seat) and not any(
                 run._may_take(seat) for run in blocks.waiting[: blocks.waiting.index(self)]
             ):
+                is_elected = seat.tenure.may_be_elected and not belongs_to_runs(recorded, seat.tenure)
+                if is_elected and spec.would_end_election:
+                    raise elected_here_error(seat.role, seat.tenure)
                 blocks.waiting.remove(self)
                 won = spec._replace(role=seat.role, seat=seat.number)
                 unused = cast(Any, None)

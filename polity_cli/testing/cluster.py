@@ -2,18 +2,18 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import Self, TypeVar
 from weakref import WeakValueDictionary
 
 from polity_cli.api import Polity
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.core.consensus.operation import Outcome, Purpose
-from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.consensus.tenure import GRANTED, Tenure
 from polity_cli.core.operations.drains import check_undrained, check_unreserved
 from polity_cli.devcluster.wait import wait_for
-from polity_cli.errors import BadInput, LostElection, RoleUnfilled
+from polity_cli.errors import BadInput, LostElection
 from polity_cli.system.clock import Deadline
 
 T = TypeVar("T")
@@ -59,15 +59,8 @@ class Cluster(ABC):
         """
         with self.connect(node) as polity:
             while True:
-                try:
-                    try:
-                        return polity._start(
-                            Purpose.TRANSFER, _transfer_permanently, role, DEFAULT_TIMEOUT_S
-                        ).result()
-                    except RoleUnfilled:
-                        return polity.run_election(role).result()
-                except LostElection:  # a waiter was quicker
-                    continue
+                with suppress(LostElection):  # a waiter was quicker
+                    return polity._start(Purpose.TRANSFER, _give, role, DEFAULT_TIMEOUT_S).result()
 
     def revoke(self, role: str) -> Tenure:
         """Recall `role`. A program that retries wins it again, unless you `grant` it to another node."""
@@ -93,7 +86,10 @@ class Cluster(ABC):
     def _connect(self, node: str) -> Polity: ...
 
 
-def _transfer_permanently(session: Session, role: str, *, deadline: Deadline) -> Outcome:
-    """Transfer a role to the session's node permanently. With `run_transfer`, a service would come back."""
+def _give(session: Session, role: str, *, deadline: Deadline) -> Outcome:
+    """Give a role to the session's node permanently. With `run_transfer`, a service would come back."""
     check_undrained(session, check_unreserved(role), session.node, deadline)
-    return session.transfer(role, session.node, deadline=deadline)
+    outcome = session.transfer(role, session.node, mark=GRANTED, deadline=deadline)
+    if outcome.verdict is Verdict.VACANT:
+        return session.elect(role, mark=GRANTED, deadline=deadline)
+    return outcome

@@ -172,3 +172,15 @@ def test_roles_are_listed_with_holder_and_term(nodes: DevCluster) -> None:
         assert rows["emptied"]["holder"] is None
     out, _ = run(nodes["n3"], "roles", code=0)
     assert {"n1 holds listed (term 1)", "emptied is vacant (term 2)"} <= set(out.splitlines())
+
+
+def test_a_job_on_the_leader_is_refused_aloud_and_its_hints_work(nodes):
+    n1 = nodes["n1"]
+    job = "run", "on-leader", "--slot-id", "1", "--conflict-exit-code", "0", "--", "echo", "ran"
+    run(n1, "elect", "on-leader", code=0)
+    out, err = run(n1, *job, code=2)
+    assert (out, "n1 holds on-leader through an election" in err) == ("", True)
+    is_leader, resign = err.split("`")[1::2]
+    run(n1, *is_leader.split()[1:-2], code=0)
+    run(n1, *resign.split()[1:], code=0)
+    assert run(n1, *job, code=0)[0] == "ran\n"

@@ -40,6 +40,28 @@ def test_elections_transfers_and_recalls_appear_in_the_log(nodes):
     assert "a" not in n1.roles()
 
 
+@pytest.mark.parametrize("options", [{}, {"wait": False}, {"slot": "7"}, {"max": 2}], ids=str)
+def test_a_lock_refuses_the_role_of_its_elected_node(nodes, options):
+    n1, role = nodes.connect(), f"elected-{''.join(options)}"
+    elected = n1.run_election(role).result()
+    with pytest.raises(lib.BadInput, match="through an election") as refusal:
+        n1.hold(role, **options).acquire()
+    assert n1.tenure(role) == elected
+    is_leader, resign = refusal.value.hint.split("`")[1::2]
+    assert eval(is_leader, {"polity": n1})
+    eval(resign, {"polity": n1}).result()
+    n1.hold(role, **options).acquire().release()
+    n1.forget(role).result()
+
+
+def test_a_lock_may_use_a_granted_role(nodes):
+    for node in ("n1", "n2", "n1"):
+        nodes.grant("granted", node)
+    nodes.connect().hold("granted", wait=False).acquire().release()
+    nodes.grant("granted")
+    nodes.connect().hold("granted", wait=False).acquire().release()
+
+
 def test_a_program_that_connects_by_itself_is_on_n1(nodes):
     with Polity() as plain, Polity.connect(vote=False) as connected, plain.hold("b") as held:
         assert (connected.node, connected.query_role("b"), held.term) == ("n1", "n1", 1)

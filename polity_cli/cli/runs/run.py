@@ -320,7 +320,8 @@ def run(
     as those that CMD starts with sudo.
 
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
-    over a role that another node holds through `polity elect`, --keep or --keep-on-failure.
+    over a role that another node holds through `polity elect`, --keep or --keep-on-failure. A lock or a job
+    refuses to start if this node was elected, because it would release the role afterwards.
     """
     reserve_terminal_signals()
     preload()

@@ -33,6 +33,8 @@ LEASED = b"\xa7run"
 """The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
 PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
+GRANTED = b"\xa7giv"
+"""The claim prefix of a tenure that a test has given to a node, for any use (`testing/cluster.py`)."""
 EXITED = b"\xa7ex"
 """The claim prefix of a vacancy after a command that exited by itself. The exit code follows it."""
 _OLD_TERM_BYTES = 4
@@ -90,8 +92,7 @@ class Tenure(NamedTuple):
     @property
     def ends_pin(self) -> bool:
         """True for a work lock's tenure that was created by an unpin."""
-        is_after_pin = self.claim_before == self.claim and self.after[ID_BYTES:].startswith(PINNED)
-        return self.holder is not None and is_after_pin and not self.is_pinned
+        return self.is_transferred and self.after[ID_BYTES:].startswith(PINNED) and not self.is_pinned
 
     @property
     def exit_code(self) -> int | None:
@@ -109,6 +110,18 @@ class Tenure(NamedTuple):
         A process that has used a slot cannot have been started with --keep.
         """
         return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
+
+    @property
+    def is_transferred(self) -> bool:
+        """True if a transfer began this tenure. The rest of `after` is then the previous holder's claim."""
+        return self.holder is not None and self.claim_before == self.claim and not self.is_rescued
+
+    @property
+    def may_be_elected(self) -> bool:
+        """True for a node's tenure, unless it has a mark or was transferred from a marked run."""
+        is_from_run = self.is_transferred and self.after[ID_BYTES:].startswith(LEASED)
+        is_marked = self.claim.startswith((LEASED, PINNED, GRANTED))
+        return not (self.is_vacant or self.is_paused or is_marked or is_from_run)
 
     @property
     def is_unused(self) -> bool:

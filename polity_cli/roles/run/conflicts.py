@@ -10,7 +10,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.seats import Seating, all_held
 from polity_cli.core.wire.report import Halt
-from polity_cli.errors import Busy, LostElection
+from polity_cli.errors import BadInput, Busy, LostElection
 from polity_cli.hints import ANOTHER_RUN, Hint
 from polity_cli.roles.run.halts import ask_for_halts, describe_halt, halt_hint
 from polity_cli.roles.run.spec import RunSpec
@@ -69,6 +69,20 @@ def halted_here_error(node: str, halt: Halt) -> Halted:
         term=halt.term,
         hint="fix the cause and repeat the failed command with --keep-on-failure, or release the role with "
         f"`polity resign {shell_word(halt.seat)}`",
+    )
+
+
+def elected_here_error(seat: str, held: Tenure) -> BadInput:
+    """Return the error for a lock on this node's elected role. Unlike a conflict, it is never silent."""
+    return BadInput(
+        f"{held.holder} holds {seat} through an election (term {held.term}), and a lock or a job would "
+        "release it when it ends; nothing was started",
+        hint=Hint(
+            f"to run a command only on the leader, use `polity who --self --quiet {shell_word(seat)} && "
+            f"COMMAND`. To give up the role, run `polity resign {shell_word(seat)}`",
+            for_library=f"to run code only on the leader, check `polity.query_role({seat!r}) == "
+            f"polity.node`. To give up the role, call `polity.run_recall_election({seat!r})`",
+        ),
     )
 
 

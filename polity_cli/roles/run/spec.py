@@ -231,6 +231,11 @@ class RunSpec(NamedTuple):
         return self.kind is Kind.LOCK and self.waits_forever and not (self.is_block or self.keep)
 
     @property
+    def would_end_election(self) -> bool:
+        """Whether the run would take its node's elected role just for one task, and then release it."""
+        return not self.is_service and (self.releases_on_success or not self.keep)
+
+    @property
     def command(self) -> CommandSpec:
         """The work, for code that only ever handles commands."""
         assert isinstance(self.work, CommandSpec)

@@ -29,6 +29,25 @@ def check_recorded_kind(session: Session, role: str, spec: RunSpec, deadline: De
         )
 
 
+def is_held_by_election(session: Session, role: str, seat: str, held: Tenure, deadline: Deadline) -> bool:
+    """Return whether a seat of `role` is held through an election, and not for a run. Raises PolityError."""
+    if not held.may_be_elected:
+        return False
+    # A run with --keep leaves no mark, but it leaves a lease. A transfer adds 2 to the term.
+    terms = (held.term, held.term - 2) if held.is_transferred else (held.term,)
+    if any(lease.term in terms for lease in session.leases.latest(seat, deadline=deadline)):
+        return False
+    return not belongs_to_runs(uses.read(session, role, deadline, trust_ledger=False), held)
+
+
+def belongs_to_runs(use: RoleUse | None, held: Tenure) -> bool:
+    """Return whether a role is for a service or a job, which a stray election must not stop for good.
+
+    A job counts only after its first slot, because nodes that lose to an elected holder record it too.
+    """
+    return use is not None and (use.kind is Kind.SERVICE or (use.kind is Kind.JOB and bool(held.slot)))
+
+
 def use_of(spec: RunSpec) -> RoleUse | None:
     """Return how the run uses its role. A lock needs no record, unless it is a command with several seats."""
     if spec.slot:

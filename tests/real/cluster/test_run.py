@@ -458,7 +458,7 @@ def test_without_an_earlier_run_the_command_starts_at_once(shared: DevCluster) -
     n1, n2, _ = shared.nodes
     assert ask(n1, "elect", "fresh").code == OK
     assert ask(n2, "transfer", "fresh", "--to", "n2").code == OK
-    with running(n2, "fresh", "--", "true") as run:
+    with running(n2, "fresh", "--keep", "--", "true") as run:
         assert end(run) == (OK, "", "")
 
 
@@ -761,7 +761,8 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
 
 def test_a_node_that_still_holds_the_role_can_run_the_next_slot(shared: DevCluster) -> None:
     n1, n2, _ = shared.nodes
-    held = ask(n1, "elect", "kept").data
+    assert n1.polity("run", "kept", "--keep", "--", "true").returncode == OK
+    held = ask(n1, "who", "kept").data
     with running(n1, "kept", "--slot-id", "7", "--", "/bin/sh", "-c", "echo $POLITY_TERM") as run:
         code, out, _ = end(run)
     assert (code, int(out)) == (OK, held["term"] + 2)

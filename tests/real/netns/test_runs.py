@@ -65,7 +65,7 @@ def test_two_containers_of_the_holder_do_not_run_at_once(networks: None, tmp_pat
         n1, n2, _ = cluster.nodes
         assert n1.polity("found", "--min-votes", "3", "--wait").returncode == OK
         for _ in range(2):
-            assert n1.polity("elect", "job").returncode == OK
+            assert n1.polity("run", "job", "--keep", "true").returncode == OK
             words = ("run", "job", "--wait", *bounds, "--state-dir")
             with (
                 n1.popen(*words, str(tmp_path / "one"), "--", *alone) as one,

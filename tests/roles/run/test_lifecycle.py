@@ -30,6 +30,8 @@ from tests.proofs.simulator.faults import Slow
 from tests.proofs.simulator.source import replace_source
 
 JOB = RunSpec("job", CommandSpec(("true",)), Bounds(check_s=1.0, grace_s=4.0, kill_grace_s=1.0))
+KEEP = JOB._replace(keep=True)
+"""Unlike a lock, it may use a role that its node holds through an election."""
 
 
 @pytest.fixture
@@ -120,7 +122,7 @@ def test_a_role_lost_before_the_start_is_not_released(cluster):
 def test_run_starts_a_new_term_if_this_node_already_holds_the_role(cluster):
     after_a_run_on_n2(cluster, 1)
     cluster.session("n1").elect("job")
-    run = acquire(cluster)
+    run = acquire(cluster, spec=KEEP)
     assert run.noted == run.held.tenure.term == 5
     assert 1.0 < run.held.confirmed_s < 1.5
 
@@ -130,7 +132,7 @@ def test_a_run_leaves_the_role_to_another_one_on_its_node(cluster):
     other, match = cluster.session("n1"), "a command may be running"
     other.elect("job")
     cluster.before("transfer", lambda: other.transfer("job", "n1", anew=True))
-    assert acquire(cluster, Busy, match).held is None, "the other one was the first to begin a new term"
+    assert acquire(cluster, Busy, match, spec=KEEP).held is None, "the other one began a new term first"
     other.leases.renew("job", 3, 9, deadline=Deadline(5))
     assert acquire(cluster, Busy, match).held is None, "the other one has a lease"
     other.recall("job", released=True)
@@ -142,7 +144,7 @@ def test_a_run_leaves_the_role_to_another_one_on_its_node(cluster):
 def test_after_a_recall_during_the_transfer_there_is_a_new_election(cluster):
     cluster.session("n1").elect("job")
     cluster.before("transfer", cluster.session("n2").recall, "job")
-    held = acquire(cluster).held
+    held = acquire(cluster, spec=KEEP).held
     assert (held.tenure.term, held.confirmed_s < 0.5) == (3, True)
 
 
@@ -158,7 +160,7 @@ def test_while_the_outcome_is_unknown_the_run_file_records_the_role(cluster, err
     if method == "transfer":
         cluster.session("n1").elect("job")
     cluster.before(method, setattr, cluster, "on_ask", disturb)
-    run = acquire(cluster, error)
+    run = acquire(cluster, error, spec=KEEP if method == "transfer" else JOB)
     assert (run.held, run.noted) == (None, 0), "so that an agent gives it back"
 
 

@@ -8,10 +8,11 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.operations.gate import is_crowded
+from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.operations.starting_agents import RETRY_S
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
-from polity_cli.roles.run.conflicts import HolderInDoubt, lost_election_error
+from polity_cli.roles.run.conflicts import HolderInDoubt, elected_here_error, lost_election_error
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.handover import has_other_local_run
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
@@ -20,6 +21,7 @@ from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_er
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, gives_up_on, seems_alive
+from polity_cli.roles.run.use import is_held_by_election
 from polity_cli.system.clock import Deadline
 
 
@@ -114,11 +116,16 @@ class Candidacy:
     ) -> Tenure | None:
         """Start a new term of a role that this node already holds, by a transfer to this node.
 
-        No other node can win the role in between. Raises Busy if another run on this node uses the role.
+        No other node can win the role in between. Raises Busy if another run on this node uses the role,
+        and BadInput if the node was elected.
         """
         lock.clear()  # if the next query fails, the agent must not release a role that another run is using
         if has_other_local_run(session, spec.role, held, Deadline(spec.query_timeout_s)):
             raise _invisible_run_error(spec.role, session.node)
+        if spec.would_end_election and lock.earlier_halt is None:
+            role = split_seat(spec.role)[0] if spec.seat > 1 else spec.role
+            if is_held_by_election(session, role, spec.role, held, Deadline(spec.query_timeout_s)):
+                raise elected_here_error(spec.role, held)
         self._frontend.before_own_term(session, spec.role, held)
         lock.write(spec.role, 0)
         outcome = session.transfer(

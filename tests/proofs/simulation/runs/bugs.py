@@ -244,7 +244,7 @@ DIRECTED = {
         RunPlan(1.0, "n0", seconds=60.0, in_container=True),
         Incident(5.5, "n1", Kind.RECALL),
         Incident(5.8, "n0", Kind.ELECT),
-        RunPlan(8.0, "n0", seconds=9.0, in_container=True),
+        RunPlan(8.0, "n0", seconds=9.0, in_container=True, wait=True, takes_over=True),
     ),
     "the_end_is_noted_before_the_command_has_ended": plan_of(
         *_OUSTED,
@@ -255,10 +255,10 @@ DIRECTED = {
         *_OUSTED, RunPlan(6.0, "n1", wait_limit_s=2.0), RunPlan(9.0, "n2")
     ),
     "a_role_that_was_taken_over_gets_no_new_term": plan_of(
-        # Two containers run the same command after their node was elected by hand.
+        # Two containers run the same service after their node was elected by hand.
         Incident(1.0, "n0", Kind.ELECT),
-        RunPlan(3.0, "n0", seconds=9.0, in_container=True),
-        RunPlan(3.0, "n0", seconds=9.0, in_container=True),
+        RunPlan(3.0, "n0", seconds=9.0, in_container=True, wait=True, takes_over=True),
+        RunPlan(3.0, "n0", seconds=9.0, in_container=True, wait=True, takes_over=True),
     ),
     "a_new_term_does_not_wait_for_the_term_before": plan_of(
         # The second run finds the role held, and takes it over when the first command has just started.

@@ -65,3 +65,10 @@ def test_a_waiting_lock_follows_the_record_of_a_service_except_with_an_injected_
     kinds.clear()
     monkeypatch.setattr(uses, "is_service", lambda *_: False)
     assert (order_of(*steps), kinds) == (["n0", "n1", "n2", "n0"], ["lock", "service", "lock", "lock"])
+
+
+def test_a_lock_leaves_an_elected_role_alone_except_with_an_injected_bug(monkeypatch):
+    steps = Incident(1, "n0", Kind.ELECT), lock(3, "n0"), lock(8, "n1")
+    assert order_of(*steps) == []
+    monkeypatch.setattr(candidacy, "is_held_by_election", lambda *_: False)
+    assert order_of(*steps) == ["n0", "n1"]
