@@ -8,7 +8,8 @@
   vars:
     first: "{{ groups.polity[0] }}"
     options: "{{ ['--json', '--dry-run'] if ansible_check_mode else ['--json'] }}"
-    node: "{{ (['--name', inventory_hostname] if is_new | bool else []) + ['--address', address] + options }}"
+    node: "{{ (['--name', inventory_hostname] if is_new | bool else []) + ['--address', address] + no_token + options }}"
+    no_token: "{{ ['--allow-no-token'] if polity_allow_no_token | default(false) | bool else [] }}"
     slot: "{{ release }}" # can be used only once; to retry a release, set for example 2026.48-2
     migrate: /usr/local/bin/run-migration # `run-migration --check RELEASE` must only test whether it has been applied
     migrators: "{{ ansible_play_batch | zip(ansible_play_batch | map('extract', hostvars, ['program', 'rc'])) | rejectattr('1') | map('first') | list }}"
@@ -18,6 +19,7 @@
     #   polity_jobs: [[backup, --at, "0 3 * * *", run-backup]]   arguments of `polity job add`; for a password, --env-file
     #   polity_notify_url: https://hooks.example.org/polity      a secret, for Ansible's vault
     #   polity_adopt_on: db2                                     the copy to keep if a service runs on several hosts
+    #   polity_allow_no_token: true                              accept your own Serf, although it has no RPC token
   tasks:
     - name: Look for your own notification settings
       ansible.builtin.shell: >-
@@ -41,7 +43,7 @@
     # another name from its own configuration, and the second if the host is a clone of a node.
     - name: Try the setup with and without the inventory name
       ansible.builtin.command:
-        argv: "{{ ['polity', 'join', hostvars[first].address, '--address', address, '--dry-run'] + item }}"
+        argv: "{{ ['polity', 'join', hostvars[first].address, '--address', address, '--dry-run'] + no_token + item }}"
       loop: [[--name, "{{ inventory_hostname }}"], []]
       check_mode: false
       register: trials

@@ -21,6 +21,7 @@ from polity_cli.core.transport.questions import Topic
 from polity_cli.core.wire.affiliation import Affiliation
 from polity_cli.monitoring.reports.affiliation import AffiliationReporter
 from polity_cli.monitoring.reports.inspector import Inspector
+from polity_cli.monitoring.reports.serf_setup import SerfSetupReporter
 from polity_cli.monitoring.reports.store import ReportStore
 from polity_cli.roles.failover.service import FailoverService
 from polity_cli.roles.run.halts import halt_topics
@@ -120,7 +121,16 @@ class Components:
 
     def start_inspector(self, node: str) -> threading.Thread:
         added = partial(job_reports, self._settings)
-        inspector = Inspector(self._report_store, self._settings, node, self._context.load_settings, added)
+        serf_setup = SerfSetupReporter(self._context.client, node)
+        self._node_topics.update(serf_setup.topics)
+        inspector = Inspector(
+            self._report_store,
+            self._settings,
+            node,
+            self._context.load_settings,
+            added,
+            serf_setup.needs_token,
+        )
         return start_thread("inspector", inspector.run, self._context.stopping)
 
     def start_as(self, node: str) -> None:

@@ -13,6 +13,8 @@ from pathlib import Path
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.endpoint import tag_name
 from polity_cli.doctor.finding import WARN, Finding
+from polity_cli.monitoring.reports.serf_setup import needs_token, setup_directory
+from polity_cli.monitoring.status.node_problems import no_token
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.config import COMMAND_LINE, SerfConfig
 
@@ -23,16 +25,10 @@ UNREAD_TOKEN_HINT = (
 
 
 def check_rpc_token(settings: Settings, config: SerfConfig, node: str) -> Iterator[Finding]:
-    """Warn if a Serf agent that `polity init` or `polity join` has set up accepts every local user."""
-    own_file = config.sources.get(os.path.join(config.directory, "polity-node.json"), {})
-    if not settings.rpc_auth and own_file.get("node_name") == node:
-        yield Finding(
-            "rpc token",
-            WARN,
-            "Serf has no RPC token, so every local user can stop services and read the encryption key",
-            "run `polity protect` as root. It drains this node, and afterwards only root and the group "
-            "polity can use polity and Serf here",
-        )
+    """Warn as `polity status` does, which misses a node that has no `polity agent`."""
+    if needs_token(settings, setup_directory(settings, config)):
+        problem = no_token(node)
+        yield Finding("rpc token", WARN, problem.text, problem.hint)
 
 
 def check_secrets(settings: Settings, config: SerfConfig) -> Iterator[Finding]:

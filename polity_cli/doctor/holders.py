@@ -40,7 +40,10 @@ def check_holders(session: Session, *, has_quorum: bool) -> Iterator[Finding]:
             yield Finding("roles", OK, f"{name} is {state}{reason and f': {reason}'}")
     for problem in work.problems:
         is_shown = is_confirmed or problem.kind == ProblemKind.HOLDER_GONE
-        if is_shown and problem.kind != ProblemKind.CANNOT_WRITE:
+        has_own_check = problem.kind == ProblemKind.CANNOT_WRITE or (
+            problem.kind == ProblemKind.NO_TOKEN and problem.node == session.node
+        )
+        if is_shown and not has_own_check:
             yield Finding(
                 "roles" if problem.role or not problem.node else "nodes", WARN, problem.text, problem.hint
             )

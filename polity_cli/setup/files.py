@@ -23,7 +23,7 @@ from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.core.transport.spares import auto_tag
 from polity_cli.core.voter.serf_handlers import event_handlers, is_hook_handler, member_handler
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.serf.listener import account_name
+from polity_cli.monitoring.reports.serf_setup import NO_TOKEN_FILE
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.setup.addresses import GossipAddress
 from polity_cli.setup.admission import current_keys
@@ -93,11 +93,11 @@ def plan_changes(
     settings, config = machine.settings, machine.config
     protects = protects or not (machine.has_own_serf or machine.is_foreign)
     if protects:
-        settings = settings._replace(
-            rpc_auth=settings.rpc_auth or secrets.token_hex(32),
-            rpc_user=settings.rpc_user or _serf_user(machine),
-        )
-    if settings.rpc_auth and not settings.rpc_auth_file:
+        settings = settings._replace(rpc_auth=settings.rpc_auth or secrets.token_hex(32))
+    saves_token = bool(settings.rpc_auth) and not settings.rpc_auth_file
+    if protects or (saves_token and config.uid is not None):
+        settings = settings._replace(rpc_user=settings.rpc_user or machine.serf_user)
+    if saves_token:
         settings = settings._replace(rpc_auth_file=machine.paths.token)
     has_new_key = keys != configured_keys(config)
     tags = _plan_tags(machine, node, expect, is_other_cluster=keys != current_keys(machine))
@@ -117,6 +117,9 @@ def plan_changes(
     # and both before the node's file, which ends the first setup.
     files += _token_file(machine, node, settings, protects=protects)
     files += _polity_file(machine, node, settings)
+    acceptance = os.path.join(config.directory, NO_TOKEN_FILE)
+    if node.allows_no_token and not settings.rpc_auth and not os.path.exists(acceptance):
+        files.append(NewFile(acceptance, "While this file exists, polity accepts a Serf without a token.\n"))
     environment = list(_environment_file(machine, settings, protects=protects))
     files += environment
     for path, new in serf_files.items():
@@ -208,13 +211,6 @@ def _voter_settings(machine: LocalMachine, node: NodeSetup, settings: Settings) 
     if not node.has_agent and not any(is_hook_handler(h, settings.namespace) for h in elsewhere):
         handlers += event_handlers(settings) if must_answer else [member_handler(settings)]
     return new | ({"event_handlers": handlers} if handlers else {})
-
-
-def _serf_user(machine: LocalMachine) -> str:
-    if machine.serf_unit and machine.serf_unit.user:
-        return machine.serf_unit.user
-    uid = machine.serf_uid or 0
-    return account_name(uid) or str(uid)
 
 
 def _token_file(

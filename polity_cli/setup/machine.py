@@ -17,8 +17,9 @@ from polity_cli.doctor.exposure import UNREAD_TOKEN_HINT
 from polity_cli.doctor.node import has_handler, own_ledger
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted
+from polity_cli.monitoring.reports.serf_setup import NODE_FILE
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
-from polity_cli.serf.listener import check_user
+from polity_cli.serf.listener import account_name, check_user
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.setup.existing_serf import SerfAccess
@@ -80,7 +81,7 @@ class LocalMachine(NamedTuple):
     @property
     def node_file(self) -> str:
         """The file that only `polity init` and `polity join` write."""
-        return os.path.join(self.config.directory, "polity-node.json")
+        return os.path.join(self.config.directory, NODE_FILE)
 
     @property
     def voter_file(self) -> str:
@@ -117,6 +118,14 @@ class LocalMachine(NamedTuple):
             return None
         with closing(ledger):
             return entered_record(ledger)
+
+    @property
+    def serf_user(self) -> str:
+        """The name of Serf's user, or else its UID."""
+        if self.serf_unit and self.serf_unit.user:
+            return self.serf_unit.user
+        uid = self.serf_uid or 0
+        return account_name(uid) or str(uid)
 
     @property
     def has_own_serf(self) -> bool:

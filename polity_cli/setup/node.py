@@ -25,6 +25,7 @@ class SetupRequest(NamedTuple):
     has_agent: bool | None = None
     votes: bool | None = None
     has_http: bool = False
+    allows_no_token: bool = False
 
 
 class NodeSetup(NamedTuple):
@@ -35,6 +36,7 @@ class NodeSetup(NamedTuple):
     has_agent: bool
     votes: bool
     has_http: bool
+    allows_no_token: bool = False
     notes: tuple[str, ...] = ()
 
 
@@ -58,7 +60,7 @@ def decide_node(machine: LocalMachine, request: SetupRequest, seed: GossipAddres
     address = _choose_address(machine, request.address, current, seed)
     note = own_address.note(address.host, is_guess=request.address is None and current is None)
     notes = (*([note] if note else []), *_stale_listeners(machine, address))
-    return NodeSetup(name, address, has_agent, votes, request.has_http, notes)
+    return NodeSetup(name, address, has_agent, votes, request.has_http, request.allows_no_token, notes)
 
 
 def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[str]:

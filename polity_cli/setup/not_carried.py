@@ -28,7 +28,7 @@ _SETTINGS_FROM_JOIN = ("rpc_user", "rpc_auth_file")
 """`polity join` writes these on the new node, which has a token of its own."""
 _PACKAGE_DIRECTORIES = ("/lib/", "/usr/lib/")
 _OWN_DROP_IN = re.compile(r"zz-polity(-.*)?\.conf|10-polity-(precedence|serf)\.conf")
-_CRONTABS = ("/etc/crontab", "/etc/cron.d/*", "/var/spool/cron/crontabs/*")
+USER_CRONTABS = "/var/spool/cron/crontabs"
 _READ_BY_JOBS = ("/etc/environment", "/etc/security/limits.conf", "/etc/security/limits.d/*.conf")
 _USE_OF_POLITY = re.compile(r"^[^#;\n]*\bpolity(_cli)?\s+(run|elect|guard|watch)\s", re.MULTILINE)
 _SETTING = re.compile(r"^[ \t]*[^#;\s].*", re.MULTILINE)
@@ -169,11 +169,21 @@ def _serf_handlers() -> Iterator[str]:
 
 
 def _other_uses() -> Iterator[str]:
-    units = [f"{systemd.FOLDER}/*.service", f"{systemd.FOLDER}/*.service.d/*.conf"]
-    for path in _expand_globs([*units, *_CRONTABS]):
-        is_added = os.path.basename(path).startswith(("polity-job", "polity-service@"))
-        if not is_added and (use := _USE_OF_POLITY.search(read(path))):
+    for path in (*operator_unit_files(), *crontabs()):
+        if use := _USE_OF_POLITY.search(read(path)):
             yield f"{path}: a line with `polity {use[2]}`"
+
+
+def operator_unit_files() -> list[str]:
+    """Return the administrator's service units and drop-ins, without polity's units for services and jobs."""
+    paths = _expand_globs([f"{systemd.FOLDER}/*.service", f"{systemd.FOLDER}/*.service.d/*.conf"])
+    return [
+        path for path in paths if not os.path.basename(path).startswith(("polity-job", "polity-service@"))
+    ]
+
+
+def crontabs() -> list[str]:
+    return _expand_globs(["/etc/crontab", "/etc/cron.d/*", f"{USER_CRONTABS}/*"])
 
 
 def _expand_globs(patterns: Sequence[str]) -> list[str]:

@@ -25,6 +25,7 @@ from polity_cli.system.clock import sleep
 from polity_cli.system.interfaces import source_towards
 from polity_cli.system.process_exit import process_exit
 
+SCOUT_PREFIX = "polity-join-"
 _CONNECT_TIMEOUT_S = 5.0
 _JOIN_TIMEOUT_S = 15.0
 _LIFETIME_S = 40
@@ -45,7 +46,7 @@ def scout_name(seed: GossipAddress) -> str:
 
     Every attempt uses the same name, so a successful join also prunes the entry that earlier attempts left.
     """
-    return f"polity-join-{source_towards(seed.host)}"
+    return f"{SCOUT_PREFIX}{source_towards(seed.host)}"
 
 
 def check_port(seed: GossipAddress) -> None:

@@ -65,14 +65,21 @@ def test_an_old_agent_and_missing_encryption_do_not_change_the_exit_status(clust
 
 
 @pytest.mark.parametrize(
-    ("file", "token", "warnings"),
-    [("polity-node.json", None, 1), ("polity-node.json", "secret", 0), ("mine.json", None, 0)],
+    ("files", "token", "warnings"),
+    [
+        (["polity-node.json"], None, 1),
+        (["polity-node.json"], "secret", 0),
+        (["polity-node.json", "polity-no-token"], None, 0),
+        (["mine.json"], None, 0),
+    ],
 )
-def test_a_missing_token_is_reported_if_polity_has_set_serf_up(file, token, warnings):
-    config = SerfConfig("/serf", {f"/serf/{file}": {"node_name": "n1"}}, {})
-    settings = SETTINGS._replace(rpc_auth=token)
+def test_a_missing_token_is_reported_if_polity_has_set_the_node_up(tmp_path, files, token, warnings):
+    for file in files:
+        (tmp_path / file).touch()
+    config = SerfConfig(str(tmp_path), {}, {})
+    settings = SETTINGS._replace(rpc_addr="localhost:7373", rpc_auth=token)
     assert len(list(exposure.check_rpc_token(settings, config, "n1"))) == warnings
-    assert not list(exposure.check_rpc_token(settings, config, "a node of the demo"))
+    assert not list(exposure.check_rpc_token(settings._replace(rpc_addr="127.0.0.1:8373"), config, "n1"))
 
 
 @pytest.mark.parametrize(("mode", "warnings"), [(0o644, 1), (0o640, 0)])

@@ -64,6 +64,7 @@ ONLY_COMMANDS = {
         ),
         "the status describes the runs of the whole cluster",
     ),
+    "monitoring/status/node_problems.py:no_token": "an option of `polity init` and `polity join`",
     "system/systemd.py": "the options of systemctl and journalctl",
     "system/uwsgi.py:check_background_work": "an option of uWSGI",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",

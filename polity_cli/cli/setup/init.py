@@ -72,7 +72,7 @@ def init(expect: int | None, key_file: str | None, options: SetupOptions) -> int
                 hint="omit --key-file. To bring a node back into its cluster, use `polity join ADDRESS`",
             )
         given = read_keys(key_file) if key_file else []
-        machine = this_machine(options.access)
+        machine = this_machine(options)
         node = decide_node(machine, options.request, None)
         is_first_run = machine.node_file not in machine.config.sources
         keys = _choose_keys(machine, given, may_create=is_first_run and not machine.is_foreign)

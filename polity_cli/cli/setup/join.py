@@ -68,7 +68,7 @@ def join(seed: str, key_file: str | None, no_key: bool, new_node: bool, options:
             raise BadInput("--key-file and --no-key cannot be used together", hint="omit one of them")
         typed = addresses.parse(seed)
         given = [] if no_key else read_keys(key_file) if key_file else None
-        machine = as_new_node(this_machine(options.access), options.request.name, is_asked=new_node)
+        machine = as_new_node(this_machine(options), options.request.name, is_asked=new_node)
         target = addresses.resolve(typed)
         node = decide_node(machine, options.request, target)
         if options.dry_run:

@@ -72,6 +72,13 @@ _OPTIONS = (
         metavar="FILE",
         help="Read Serf's RPC token from FILE [default: the token in Serf's configuration].",
     ),
+    click.option(
+        "--allow-no-token",
+        "allows_no_token",
+        is_flag=True,
+        help="Accept an existing Serf agent that has no RPC token, although every local user can then "
+        "control the cluster.",
+    ),
     click.option("--dry-run", is_flag=True, help="Show the files and commands, without changing anything."),
     seconds_option("--timeout", 60, "How long to wait for the node to become ready."),
     json_option,
@@ -98,7 +105,7 @@ def with_setup_options(function: Function) -> Callable[..., Any]:
     return add_options(wrapped, *_OPTIONS)
 
 
-def this_machine(access: SerfAccess) -> LocalMachine:
+def this_machine(options: SetupOptions) -> LocalMachine:
     """Inspect this machine. Raises Unfit unless this user can set it up."""
     if os.geteuid() != 0:
         raise Unfit(
@@ -107,10 +114,12 @@ def this_machine(access: SerfAccess) -> LocalMachine:
             "`polity agent --install`. To try polity without a cluster, run `polity demo`",
         )
     serf_program()
-    machine = inspect_machine(Paths(), access)
+    machine = inspect_machine(Paths(), options.access)
     is_chosen = "rpc_addr" in machine.toml_keys or machine.node_file in machine.config.sources
     if machine.serf is None and not is_chosen:
         check_no_other_serf(machine.settings.rpc_addr, machine.paths.config)
+    if not options.request.allows_no_token:
+        protection.check_has_token(machine)
     return machine
 
 

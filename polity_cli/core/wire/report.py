@@ -314,6 +314,8 @@ class NodeReport(NamedTuple):
     """The seats whose commands are suspended on a terminal."""
     http_error: str = ""
     """Why the agent does not listen at the address in [http]."""
+    needs_token: bool = False
+    """Whether `polity init` or `polity join` has set the node up, and nobody has accepted its open Serf."""
 
     @property
     def disk_fault(self) -> str:

@@ -45,7 +45,7 @@ class Inspector:
     """Checks the node's disk and configuration, and saves the persistent part of its report.
 
     `load_settings` reads the configuration as a new run would. `added` returns the jobs that were set up with
-    `polity job add`.
+    `polity job add`, and `needs_token` the report's field of that name.
     """
 
     def __init__(
@@ -55,6 +55,7 @@ class Inspector:
         node: str,
         load_settings: Callable[[], Settings],
         added: Callable[[], Iterable[WorkReport]] = tuple,
+        needs_token: Callable[[], bool] = bool,
     ) -> None:
         self._report_store = report_store
         self._settings = settings
@@ -65,6 +66,7 @@ class Inspector:
         self._replaceable = ReplaceableVoters(self._folder, settings.namespace, node)
         self._load_settings = load_settings
         self._list_timer_jobs = added
+        self._needs_token = needs_token
         with suppress(OSError):
             report_store.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
         self._saved = report_store.remembered()
@@ -86,6 +88,7 @@ class Inspector:
             zone=zone_name(),
             write_error=space.write_error or self._check_ledger(),
             config_error=self._config_error(),
+            needs_token=self._needs_token(),
             work=tuple(self._list_timer_jobs()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
             suspended=tuple(suspended_roles(self._folder, self._settings.namespace, self._node)),

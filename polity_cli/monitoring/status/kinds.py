@@ -74,6 +74,7 @@ class ProblemKind(StrEnum):
     LOW_DISK = "low_disk"
     BAD_CONFIG = "bad_config"
     CANNOT_NOTIFY = "cannot_notify"
+    NO_TOKEN = "no_token"
     CLOCK = "clock"
     NO_SPARE = "no_spare"
     NO_WRITES = "no_writes"

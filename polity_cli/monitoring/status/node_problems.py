@@ -1,4 +1,4 @@
-"""Finds problems with the nodes themselves: quorum, disks, configuration, notifications and clocks."""
+"""Finds problems with the nodes themselves: quorum, disks, configuration, access and clocks."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -69,6 +69,8 @@ def evaluate_nodes(reports: Mapping[str, NodeReport], now_s: float, *, has_work:
         yield from _low_disk(node, report)
         yield from _bad_config(node, report, has_work)
         yield from _cannot_notify(node, report)
+        if report.needs_token:
+            yield no_token(node)
     yield from _wrong_clocks(reports, now_s, has_work)
 
 
@@ -121,6 +123,16 @@ def _cannot_notify(node: str, report: NodeReport) -> Iterator[Problem]:
         f"{node} shows how"
     )
     yield Problem(Level.WARNING, ProblemKind.CANNOT_NOTIFY, None, text, hint, node)
+
+
+def no_token(node: str) -> Problem:
+    """Return the warning about a node whose Serf agent accepts every local user."""
+    text = f"Serf on {node} has no RPC token, so every user there can control the cluster and read its key"
+    hint = (
+        f"run `polity protect` as root on {node}. To accept the risk instead, run `polity init` or `polity "
+        "join` there again with --allow-no-token"
+    )
+    return Problem(Level.WARNING, ProblemKind.NO_TOKEN, None, text, hint, node)
 
 
 def is_clock_right(report: NodeReport, now_s: float) -> bool:

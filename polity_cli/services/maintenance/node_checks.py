@@ -105,7 +105,7 @@ class NodeChecks:
         if voter_status.voter_list.is_quorum({bytes.fromhex(voter.voter) for voter in present}):
             return None
         causes = ["too few other voters are available for a quorum"]
-        causes += [_why_unavailable(voter, drained) for voter in others if voter not in present]
+        causes += [why_unavailable(voter, drained) for voter in others if voter not in present]
         return Obstacle(
             f"{self._node} {state}: {', '.join(causes)}",
             hint="repair those voters first, or undrain them once their maintenance is over (`polity "
@@ -205,7 +205,8 @@ class NodeChecks:
         return None
 
 
-def _why_unavailable(voter: VoterStatus, drained: Collection[str]) -> str:
+def why_unavailable(voter: VoterStatus, drained: Collection[str]) -> str:
+    """Return a clause on why a quorum cannot rely on this voter."""
     if voter.node in drained:
         return f"{voter.node} is drained"
     if voter.disk_fault:

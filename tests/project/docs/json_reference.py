@@ -760,8 +760,13 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("files", "[text]"),
         _more("restarted", "[text]", "the units"),
         _more("programs", "[text]", "the processes that you must restart"),
+        _more("lose_access", "[text]", "the jobs, units and cron entries whose users cannot read the token"),
     ),
-    "rotate-key": (Key("outcome", "rotated"), Key("nodes", "count", "how many use the new key")),
+    "rotate-key": (
+        Key("outcome", "rotated"),
+        Key("nodes", "count", "how many use the new key"),
+        _more("keyring", "text?", "this node's file with the new key, if it is known"),
+    ),
     "found": (
         Key(
             "outcome",

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.real.hosts.floating import steady_holder
-from tests.real.hosts.hosts import SERF, install_unit, on_all, set_up, wait_for
+from tests.real.hosts.hosts import KEY, SERF, install_unit, on_all, set_up, wait_for
 from tests.real.hosts.page import recipe
 from tests.support.releases import exported
 from tests.support.shapes import mismatches
@@ -36,6 +36,11 @@ def drained(host):
     return [it["name"] for it in json.loads(host.run("polity status --json").stdout)["work"]["drained"]]
 
 
+def open_nodes(host):
+    problems = json.loads(host.run("polity status --json").stdout)["work"]["problems"]
+    return sorted(it["node"] for it in problems if it["kind"] == "no_token")
+
+
 def assert_closed(host):
     for command in ("recall web", "drain --force", "job logs backup", "rotate-key"):
         assert "usermod -aG polity www-data" in refusal(host, f"{GUEST} polity {command}", 8)
@@ -61,6 +66,71 @@ def set_up_without_tokens(site, *options):
     for host in others:
         host.do(f"{old} join 10.0.0.1 </run/shared/key", timeout_s=90)
     assert first.do(f"{GUEST} serf members")
+
+
+def test_your_own_serf_needs_a_token_or_your_consent(site_of):
+    site = site_of(2)
+    db1, db2 = site.hosts
+    install_unit(site)
+    for host in site.hosts:
+        host.install("/etc/serf/mine.json", json.dumps({"bind": host.address, "encrypt_key": KEY}))
+        host.do("systemctl start serf")
+        wait_for(lambda: host.run("serf members").returncode == 0, 60, "Serf")  # noqa: B023
+    assert "--allow-no-token" in refusal(db2, "polity join 10.0.0.1", 8)
+    said = refusal(db1, "polity init --expect 1", 8)
+    assert db1.do("ls /etc/serf") == db2.do("ls /etc/serf") == "mine.json\n"
+    db1.do(re.search("`(printf .*?)`", said)[1] + "; systemctl restart serf")
+    wait_for(lambda: "Authentication" in db1.run("serf members 2>&1").stdout, 60, "Serf")
+    db1.do("polity init --expect 1", timeout_s=90)
+    assert db1.run(f"{GUEST} polity elect a").returncode == 8
+    assert 'rpc_user = "root"' in db1.read("/etc/polity/polity.toml")
+
+    join = "polity join 10.0.0.1 --no-vote"
+    db2.do(f"{join} --allow-no-token", timeout_s=90)
+    assert (open_nodes(db1), "rpc token" in warnings(db2)) == ([], False)
+    db2.do(f"rm /etc/serf/polity-no-token; {join}", timeout_s=90)  # as an earlier release has left it
+    wait_for(lambda: open_nodes(db1) == ["db2"], 60, "the warning")
+    assert "rpc-auth.json" in refusal(db2, "polity protect", 8)
+    assert json.loads(db2.do(f"{join} --allow-no-token --json"))["commands"] == []
+    assert open_nodes(db1) == []
+
+
+def test_protect_keeps_the_quorum_and_names_what_it_breaks(site_of):
+    site = site_of(3)
+    db1, db2, db3 = site.hosts
+    set_up_without_tokens(site)
+    wait_for(lambda: open_nodes(db1) == ["db1", "db2", "db3"], 60, "the warnings")
+    unit = "[Service]\nUser=www-data\nExecStart=polity run a -- true\n"
+    db1.install("/etc/systemd/system/task@.service", unit)
+    db1.install("/etc/systemd/system/member.service", f"{unit}SupplementaryGroups=polity\n")
+    db1.install("/opt/report", "#!/bin/sh\nserf members\n", mode=0o755)
+    entries = ["@daily root polity elect a", "0 3 * * * daemon /opt/report", "@daily daemon true"]
+    db1.install("/etc/cron.d/mine", "\n".join([*entries, "# @daily daemon polity elect a\n"]))
+    db1.do("systemctl daemon-reload; polity job add ask --at @yearly --user www-data -- polity who a")
+    losers = [
+        "the job ask (user www-data)",
+        "the unit task@.service (user www-data)",
+        "line 2 of /etc/cron.d/mine (user daemon)",
+    ]
+    assert json.loads(db1.do("polity protect --dry-run --json"))["lose_access"] == losers
+
+    db3.do("systemctl stop polity serf")
+    for command in ("polity protect", "polity protect --no-drain"):
+        said = refusal(db1, command, 3)
+        assert ("while db3 does not answer" in said, "--no-drain" in said) == (True, False), said
+    assert (db1.read("/etc/polity/rpc-token"), drained(db2)) == ("", [])
+
+    db3.do("systemctl start serf polity")
+    wait_for(lambda: db1.run("polity voters --ready").returncode == 0, 90, "db3")
+    db1.install(
+        "/opt/broken/systemctl", '#!/bin/sh\n[ "$1" != restart ] && exec /bin/systemctl "$@"\n', mode=0o755
+    )
+    assert losers[0] in refusal(db1, "PATH=/opt/broken:$PATH polity protect --no-drain", 8)
+    db3.do("systemctl stop polity serf")
+    hint = re.search("`(polity protect .*?)`", refusal(db1, "polity protect", 3))[1]
+    said = refusal(db1, hint, 0)
+    assert ("may stop the services" in said, "db1 is protected" in said) == (True, True), said
+    assert_closed(db1)
 
 
 def test_only_root_and_the_group_can_use_a_new_node(site_of):
@@ -156,7 +226,7 @@ def test_existing_nodes_are_protected_at_once_and_the_service_still_moves(site_o
 @pytest.mark.release
 def test_an_interrupted_command_continues_and_keeps_the_operators_drain(site_of):
     site = site_of(3)
-    db1, db2, _ = site.hosts
+    db1, db2, db3 = site.hosts
     set_up_without_tokens(site)
     stuck = '#!/bin/sh\n[ "$1" != restart ] || { touch /run/stuck; sleep 600; }\nexec /bin/systemctl "$@"\n'
     db1.install("/opt/stuck/systemctl", stuck, mode=0o755)
@@ -176,6 +246,19 @@ def test_an_interrupted_command_continues_and_keeps_the_operators_drain(site_of)
     db2.do("polity drain --reason 'new disk'; polity protect", timeout_s=200)
     assert drained(db2) == ["db2"]
 
+    # Serf alone is restarted after an interruption, so the supervisor lacks the token.
+    db2.do("polity undrain")
+    for host in (db2, db3):
+        host.install(*WEB)
+        host.do("polity service add web", timeout_s=120)
+    db3.install("/opt/broken/systemctl", stuck.replace("sleep 600", "exit 1"), mode=0o755)
+    refusal(db3, "PATH=/opt/broken:$PATH polity protect", 8)
+    db3.do("systemctl restart serf")
+    wait_for(lambda: db3.run(f"{SERF} members").stdout.count(" alive ") == 3, 60, "Serf")
+    answer = json.loads(db3.do("polity protect --json", timeout_s=200))
+    assert "polity-service@web.service" in answer["restarted"]
+    assert drained(db2) == []
+
 
 @pytest.mark.release
 @pytest.mark.parametrize("mode", ["--agent", "--hook"])
@@ -191,7 +274,8 @@ def test_the_only_voter_is_protected_without_a_drain(site_of, mode):
         host.do("systemctl start --no-block polity-job-manual@long")
         wait_for(lambda: host.run("ls /run/started").returncode == 0, 60, "the job to start")
     hint = re.search("`(polity protect .*?)`", refusal(host, "polity protect", 3))[1]
-    assert "polity-job" not in host.do(hint, timeout_s=200)
+    said = refusal(host, hint, 0)
+    assert ("polity-job" in said, "too few other voters" in said) == (False, True), said
     assert_closed(host)
     host.do("polity elect a")
     if mode == "--agent":

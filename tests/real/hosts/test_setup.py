@@ -106,9 +106,9 @@ def test_an_existing_serf_keeps_its_settings_and_nodes_need_no_agent_and_no_vote
     serf = db2.property("serf", "MainPID")
 
     assert "this node is called one" in refusal(db1, "polity init --name other", 2)
-    assert "polity is not set up" in refusal(db2, "polity join 10.0.0.1 --timeout 1", 8)
+    assert "polity is not set up" in refusal(db2, "polity join 10.0.0.1 --timeout 1 --allow-no-token", 8)
     assert answer(db1, "polity init --hook --expect 1")["outcome"] == "ready"
-    assert answer(db2, "polity join 10.0.0.1")["outcome"] == "ready"
+    assert answer(db2, "polity join 10.0.0.1 --allow-no-token")["outcome"] == "ready"
     (site.shared / "key").write_text(KEY)
     assert answer(db3, f"{JOIN} --hook --no-vote")["outcome"] == "ready"
     assert answer(db3, JOIN)["commands"] == []

@@ -9,7 +9,7 @@ from tests.real.hosts.services import SLEEPS, UNITS
 
 pytestmark = pytest.mark.slow
 SERF = f"serf agent -config-dir /etc/gossip -bind 10.0.0.1 -encrypt {KEY}"
-INIT = "polity init --expect=1"
+INIT = "polity init --expect=1 --allow-no-token"
 
 
 def warnings(host):

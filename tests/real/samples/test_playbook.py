@@ -251,12 +251,22 @@ def test_own_notifications_stop_the_play_and_other_settings_do_not(new_site: Sit
     assert (play.code, play.changed("Configure notifications")) == (0, 3), play.said
 
 
+def test_a_serf_without_a_token_stops_the_play_unless_a_variable_accepts_it(new_site: Sites) -> None:
+    site = prepared_site(new_site)
+    for host in site.hosts:
+        host.install("/etc/serf/mine.json", json.dumps({"bind": host.address, "encrypt_key": KEY}))
+    play = Play(site, polity_services=[], polity_jobs=[])
+    assert (play.changes(), "has no RPC token" in play.said) == ([], True), play.said
+    play = Play(site, polity_services=[], polity_jobs=[], polity_allow_no_token=True)
+    assert (play.code, play.changed("Join the other nodes")) == (0, 2), play.said
+
+
 def test_existing_nodes_keep_their_names_and_hosts_may_differ(new_site: Sites) -> None:
     site = prepared_site(new_site)
     db1, db2, db3 = site.hosts
     own = {"node_name": "one", "bind": "10.0.0.1", "encrypt_key": KEY}
     db1.install("/etc/serf/mine.json", json.dumps(own))
-    db1.do("polity init; rm /usr/local/bin/run-migration")
+    db1.do("polity init --allow-no-token; rm /usr/local/bin/run-migration")
     db2.do(f"echo {KEY} | polity join 10.0.0.1")
     db3.do(f"mkdir -p /var/lib/serf; umask 77; echo '[\"{KEY}\"]' >/var/lib/serf/keyring")
     for host in (db2, db3):
