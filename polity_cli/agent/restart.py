@@ -10,6 +10,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.core.config.agent_records import (
+    INSTALLED,
     REDIRECT,
     STATE_DIR,
     has_ledger,
@@ -34,6 +35,11 @@ def record_state_dir(settings: Settings, state_dir: str) -> None:
             home = pwd.getpwuid(os.geteuid()).pw_dir
             if os.access(home, os.W_OK):
                 _write(record_path(STATE_DIR, settings.namespace, settings.rpc_addr, home), state_dir)
+
+
+def record_installation(settings: Settings, command: str) -> None:
+    """Record the command that has installed the agent, or "" once it is uninstalled. Raises OSError."""
+    _write(record_path(INSTALLED, settings.namespace, settings.rpc_addr), command)
 
 
 def record_redirect(settings: Settings, load_settings: Callable[..., Settings]) -> None:

@@ -6,26 +6,18 @@ from typing import NamedTuple
 
 from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_paths, own_config_path, variable
 from polity_cli.core.config.merge import MergedConfig, merge_files
-from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, load
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, VARIABLES, Settings, load
+from polity_cli.core.consensus.shell import shell_line
 
 Options = dict[str, str]
 """The agent's options by their names in `load`, and also "vote" (whose value is empty) and "expect"."""
-VARIABLES = {
-    "rpc_addr": "SERF_RPC_ADDR",
-    "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
-    "rpc_user": "POLITY_RPC_USER",
-    "state_dir": "POLITY_STATE_DIR",
-    "namespace": "POLITY_NAMESPACE",
-    "zone": "POLITY_ZONE",
-}
-"""The settings that select and describe the node, and their variables."""
 PATHS = "config", "state_dir", "rpc_auth_file"
 _SETTINGS = "zone", "namespace", "rpc_addr", *PATHS
 _WITH_VALUE = "expect", *_SETTINGS
 
 
 class AgentCommand(NamedTuple):
-    """A `polity agent` command, and those of its variables that affect polity."""
+    """A `polity agent` command, and its variables."""
 
     options: Options
     environ: Mapping[str, str]
@@ -60,14 +52,17 @@ class AgentCommand(NamedTuple):
         """Return the settings that this command uses. Raises BadConfiguration and BadInput."""
         return load(**{key: self.options.get(key) for key in _SETTINGS}, environ=self.environ)
 
-
-def affects_polity(name: str) -> bool:
-    """Return whether an environment variable can change polity's settings."""
-    return name.startswith(("POLITY_", "SERF_RPC_")) or name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME")
+    def location(self) -> Settings:
+        """Return the settings that locate the agent and its votes, even if the token's file is gone."""
+        options = self.options | {"rpc_auth_file": ""}
+        settings = AgentCommand(options, {**self.environ, "SERF_RPC_AUTH": "unused"}).settings()
+        return settings._replace(rpc_auth=None)
 
 
 def polity_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in environ.items() if value and affects_polity(name)}
+    """Return the environment variables that can change polity's settings."""
+    prefixes = "POLITY_", "SERF_RPC_", "XDG_CONFIG_HOME", "XDG_STATE_HOME"
+    return {name: value for name, value in environ.items() if value and name.startswith(prefixes)}
 
 
 def parse_options(arguments: Sequence[str], folder: str) -> Options:
@@ -102,6 +97,11 @@ def arguments_of(options: Options) -> list[str]:
     return words
 
 
+def install_command(options: Options) -> str:
+    """Return the command that installs an agent with these options, for a hint."""
+    return shell_line(["polity", "agent", "--install", *arguments_of(options)])
+
+
 def command_of_process(pid: int) -> AgentCommand | None:
     """Return the command of a running agent, or None if it cannot be read."""
     try:
@@ -111,4 +111,4 @@ def command_of_process(pid: int) -> AgentCommand | None:
         options = parse_options(words[words.index("agent") + 1 :], os.readlink(f"/proc/{pid}/cwd"))
     except (OSError, ValueError):
         return None
-    return AgentCommand(options, polity_variables({name: value for name, _, value in assignments}))
+    return AgentCommand(options, {name: value for name, _, value in assignments})

@@ -4,10 +4,8 @@ import os
 import re
 import shlex
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from glob import glob
-from pathlib import Path
 from string import Template
 from typing import NamedTuple
 
@@ -15,21 +13,21 @@ from polity_cli.agent.install.command import AgentCommand, parse_options, polity
 from polity_cli.core.config.environment import unquoted
 from polity_cli.core.config.paths import expand_home
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.system import systemd
 from polity_cli.system.programs import which
 
 _SCHEDULES = "@reboot", "* * * * *"
 """Without the first, a rebooted node would have no vote for up to a minute."""
-_DAEMONS = "cron", "crond", "cronie", "fcron"
 _TIMEOUT_S = 30
 """crontab(1) takes milliseconds, unless its disk or the user database hangs."""
 
 _VARIABLE = re.compile(r"\s*(\w+)\s*=(.*)")
+_LABEL = re.compile(r"\s*#\s*(Ansible|Puppet Name|Chef Name|SALT_CRON_IDENTIFIER):")
+"""The comment with which a configuration manager claims the next job, whatever that job is."""
 _STARTS_AGENT = re.compile(r"""\s*[^#\s].*(?:polity|polity_cli|\$\{?\w+\}?)['"]?\s+agent\s.*--detach""")
 _WORD = r"""(?:[^\s'"\\;&|<>()`#%]|\\.|'[^']*'|"[^"`]*")+"""
 _ENTRY = re.compile(
     rf"""\s* (?P<schedule> @\w+ | (?:\S+\s+){{4}}\S+ ) \s+
-    (?P<before> (?: sleep \s+ \w+ \s* (?:;|&&) \s* )? )
+    (?P<delay> (?: sleep \s+ \w+ \s* (?:;|&&) \s* )? )
     (?P<assignments> (?: \w+=(?:{_WORD})? \s+ )* )
     (?: {_WORD} (?: \s+ -P )? \s+ -m \s+ polity_cli | {_WORD} ) \s+ agent
     (?P<arguments> (?: \s+ (?!\d>) {_WORD} )+ )
@@ -46,13 +44,19 @@ class CronUnavailable(Unfit):
 
 
 class CronEntry(NamedTuple):
-    """An entry that starts the agent. `before` and `after` are the user's own parts of its command."""
+    """An entry that starts the agent.
+
+    `delay`, `assignments` and `after` are the user's own parts of its command. `variables` are those that
+    `assignments` set.
+    """
 
     line: int
     schedule: str
-    before: str
+    delay: str
+    assignments: str
     command: AgentCommand
     after: str
+    variables: dict[str, str]
 
 
 class Crontab:
@@ -62,31 +66,55 @@ class Crontab:
         self.text = text
         self._lines = text.removesuffix("\n").split("\n") if text else []
         self.entries = [
-            self._parse(number) for number, line in enumerate(self._lines) if _is_agent_entry(line)
+            self._parse(number) for number, line in enumerate(self._lines) if is_agent_entry(line)
         ]
 
     def variables(self, line: int | None = None) -> dict[str, str]:
         """Return the variables that the crontab sets for a line, by default for a new one at its end."""
-        matches = filter(None, map(_VARIABLE.fullmatch, self._lines[:line]))
-        return {match[1]: unquoted(match[2]) for match in matches}
+        return variables_in(self._lines[:line])
 
     def without(self, entries: Sequence[CronEntry]) -> str:
         """Return the text without these entries."""
-        removed = {entry.line for entry in entries}
-        return "".join(f"{line}\n" for number, line in enumerate(self._lines) if number not in removed)
+        return self._edited({entry.line: [] for entry in entries})
 
     def with_agent(self, entries: Sequence[CronEntry], words: Sequence[str]) -> str:
-        """Return the text with this command at boot and every minute, in place of the first of `entries`."""
+        """Return the text with this command at boot and every minute, each in place of one of `entries`."""
         command = _command_line(words)
-        new = []
+        edits: dict[int, list[str]] = {entry.line: [] for entry in entries}
+        missing = []
         for schedule in _SCHEDULES:
             is_at_boot = schedule == "@reboot"
-            old = next((entry for entry in entries if (entry.schedule == "@reboot") == is_at_boot), None)
-            new.append(f"{schedule} {old.before}{command}{old.after}" if old else f"{schedule} {command}")
-        removed = {entry.line for entry in entries}
-        lines = [line for number, line in enumerate(self._lines) if number not in removed]
-        position = min(removed, default=len(lines))
-        return "".join(f"{line}\n" for line in (*lines[:position], *new, *lines[position:]))
+            if old := next((entry for entry in entries if (entry.schedule == "@reboot") == is_at_boot), None):
+                edits[old.line] = [f"{schedule} {old.delay}{old.assignments}{command}{old.after}"]
+            else:
+                missing.append(f"{schedule} {entries[0].assignments if entries else ''}{command}")
+        if not entries:
+            leftover = self._label_of(len(self._lines))  # it would claim the first new entry
+            return self._edited({} if leftover is None else {leftover: []}) + "\n".join([*missing, ""])
+        edits[entries[0].line] += missing  # the line above an entry may be a label
+        return self._edited(edits)
+
+    def _edited(self, edits: Mapping[int, list[str]]) -> str:
+        """Return the text with other lines in place of some entries. An entry's label goes with the entry."""
+        lines = [[line] for line in self._lines]
+        for number, new in edits.items():
+            lines[number] = new
+        for number in (number for number, new in edits.items() if not new):
+            if (label := self._label_of(number)) is not None:
+                lines[label] = []
+            elif number and _is_comment(self._lines[number - 1]) and any(lines[number:]):
+                lines[number] = [""]  # the comment must not seem to describe what follows
+        return "".join(f"{line}\n" for group in lines for line in group)
+
+    def _label_of(self, entry_line: int) -> int | None:
+        """Return the line of an entry's label. Puppet and Chef put the job's variables between the two."""
+        for number in reversed(range(entry_line)):
+            line = self._lines[number]
+            if _LABEL.match(line):
+                return number
+            if line.strip() and not _VARIABLE.fullmatch(line):
+                break
+        return None
 
     def _parse(self, number: int) -> CronEntry:
         home = expand_home("~")
@@ -94,13 +122,17 @@ class Crontab:
         with suppress(ValueError, KeyError):
             if match := _ENTRY.fullmatch(self._lines[number]):
                 options = parse_options(_split(match["arguments"], variables), home)
-                for assignment in _split(match["assignments"], variables):
-                    name, _, value = assignment.partition("=")
-                    variables[name] = expand_home(value)
-                command = AgentCommand(options, polity_variables(variables))
-                schedule = " ".join(match["schedule"].split())
+                environ = polity_variables(variables | _assigned(match["assignments"], variables))
                 others = _other_assignments(match["assignments"])
-                return CronEntry(number, schedule, match["before"] + others, command, match["after"])
+                return CronEntry(
+                    line=number,
+                    schedule=" ".join(match["schedule"].split()),
+                    delay=match["delay"],
+                    assignments=others,
+                    command=AgentCommand(options, environ),
+                    after=match["after"],
+                    variables=_assigned(others, variables),
+                )
         # The line is not shown, because it may contain the RPC token.
         raise Unfit(
             f"nothing was changed, because line {number + 1} of your crontab does more than run "
@@ -129,29 +161,28 @@ def write_crontab(old: str, new: str) -> None:
     if read_crontab() != old:
         raise Unfit("another program has just changed the crontab")
     done = _run_crontab("-", os.fsencode(new))
-    if done.returncode:
+    if done.returncode or read_crontab() == old:  # BusyBox exits with 0 if its directory is read-only
         raise Unfit(f"the crontab cannot be written: {_output_of(done)}")
 
 
-def is_cron_running() -> bool:
-    """Return whether a cron daemon is running. The `crontab` program also works without one."""
-    for path in glob("/proc/[0-9]*/status"):
-        with suppress(OSError):
-            status = Path(path).read_text(errors="replace")
-            is_in_container = re.search(r"(?m)^NSpid:\t\d+\t", status)
-            if status.partition("\n")[0].removeprefix("Name:\t") in _DAEMONS and not is_in_container:
-                return True
-    if os.access("/proc/1/status", os.R_OK):
-        return False
-    # /proc hides root's processes, and only systemd could tell.
-    try:
-        return not systemd.is_running() or bool(systemd.systemctl("is-active", *_DAEMONS))
-    except Unfit:
-        return False
+def variables_in(lines: Iterable[str]) -> dict[str, str]:
+    """Return the variables that these lines of a crontab set."""
+    return {match[1]: unquoted(match[2]) for match in map(_VARIABLE.fullmatch, lines) if match}
 
 
-def _is_agent_entry(line: str) -> bool:
+def is_agent_entry(line: str) -> bool:
+    """Return whether a line of a crontab runs `polity agent --detach`."""
     return bool(_STARTS_AGENT.match(line.partition(" #")[0])) and not _VARIABLE.fullmatch(line)
+
+
+def _is_comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
+def _assigned(text: str, variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that the words NAME=VALUE set. Raises KeyError or ValueError, as `_split` does."""
+    pairs = (word.partition("=") for word in _split(text, variables))
+    return {name: expand_home(value) for name, _, value in pairs}
 
 
 def _split(text: str, variables: Mapping[str, str]) -> list[str]:

@@ -6,7 +6,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.agent.install import unit
-from polity_cli.agent.install.command import AgentCommand, Options
+from polity_cli.agent.install.command import AgentCommand, Options, polity_variables
+from polity_cli.agent.install.cron_daemon import default_environment
 from polity_cli.agent.install.crontab import CronEntry, Crontab, read_crontab
 from polity_cli.agent.restart import redirect_of
 from polity_cli.core.config.agent_records import has_ledger, rpc_port
@@ -35,6 +36,16 @@ class Installation(NamedTuple):
     def cron_variables(self) -> dict[str, str]:
         """The variables that the crontab sets for the agent's entries."""
         return self.crontab.variables(self.entries[0].line if self.entries else None)
+
+    @property
+    def in_cron(self) -> AgentCommand:
+        """What the user's own cron entries run with."""
+        return AgentCommand({}, polity_variables(self.cron_variables))
+
+    def agent_environment(self) -> dict[str, str]:
+        """Return the environment in which cron will start the agent."""
+        inline = self.entries[0].variables if self.entries else {}
+        return default_environment() | self.cron_variables | inline
 
     @property
     def command(self) -> AgentCommand:
@@ -86,7 +97,7 @@ def meant_namespace(command: AgentCommand) -> str:
 
 def has_votes(command: AgentCommand) -> bool:
     with suppress(BadConfiguration):
-        return has_ledger(command.settings().state_dir, command.namespace)
+        return has_ledger(command.location().state_dir, command.namespace)
     return False
 
 

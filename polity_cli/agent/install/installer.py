@@ -7,27 +7,28 @@ step can be repeated, so a second call completes an interrupted one.
 import os
 import subprocess
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from ipaddress import ip_address
 
 from polity_cli.agent.install import unit
 from polity_cli.agent.install.command import (
     AgentCommand,
     Options,
-    affects_polity,
     arguments_of,
     command_of_process,
+    install_command,
     polity_variables,
     with_absolute_paths,
 )
-from polity_cli.agent.install.crontab import CronUnavailable, is_cron_running, write_crontab
+from polity_cli.agent.install.cron_daemon import is_cron_running
+from polity_cli.agent.install.crontab import CronUnavailable, write_crontab
 from polity_cli.agent.install.existing import Installation, find_installation, other_setup
 from polity_cli.agent.install.plan import InstallPlan, plan_installation, wanted_command
 from polity_cli.agent.install.saved_settings import apply_change, cannot_save
-from polity_cli.agent.restart import record_state_dir
+from polity_cli.agent.restart import record_installation, record_state_dir
 from polity_cli.agent.stop import identify_agent, stop_agent
 from polity_cli.core.client.connect import connect_to_serf
-from polity_cli.core.client.local import node_name
+from polity_cli.core.client.local import current_roles, node_name, open_ledger, tenure_in
 from polity_cli.core.config.agent_records import recorded_state_dir
 from polity_cli.core.config.agent_target import target_at
 from polity_cli.core.config.agent_units import AgentUnit
@@ -37,6 +38,8 @@ from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.core.transport.presence import installation_id
 from polity_cli.core.transport.served_serf import own_member
+from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
+from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
 from polity_cli.serf.process import bound_host
 from polity_cli.system import locks
@@ -93,21 +96,24 @@ def uninstall(options: Options, report: Report) -> None:
         if not installed.commands and (setup := other_setup(wanted)):
             report(f"nothing was changed: {setup}")
             return
-        if installed.cron_error and not isinstance(installed.cron_error, CronUnavailable):
+        agent_unit = unit.unit_for(installed.namespace)
+        has_unit = unit.is_installed(agent_unit)
+        if installed.cron_error and not has_unit and not isinstance(installed.cron_error, CronUnavailable):
             raise Unfit(
                 f"nothing was changed, because {installed.cron_error}",
                 hint="repeat this command when `crontab -l` works",
             )
         if installed.cron_error and which("crontab"):
             report(f"did not check your crontab, because {installed.cron_error}")
-        settings = _installed_settings(installed, wanted.settings())
+        settings = _installed_settings(installed, wanted.location())
         if installed.entries:
             write_crontab(installed.crontab.text, installed.crontab.without(installed.entries))
             report("removed the agent's entries from your crontab")
-        agent_unit = unit.unit_for(installed.namespace)
-        if unit.is_installed(agent_unit):
+        if has_unit:
             unit.remove_unit(agent_unit)
             report(f"stopped and removed the systemd unit {agent_unit.name}")
+        with suppress(OSError):
+            record_installation(settings, "")
         is_left_to_unit = installed.commands and other_setup(wanted)
         running = identify_agent(settings)
         if running and _is_another_users(running):  # whose own crontab would start it again
@@ -121,9 +127,10 @@ def uninstall(options: Options, report: Report) -> None:
             report(f"found no agent for Serf at {settings.rpc_addr}")
             return
     report(f"kept this node's votes in {settings.state_dir}")
+    if not is_left_to_unit:
+        _report_vote_and_roles(settings, report)
     if installed.commands:
-        again = shell_line(["polity", "agent", "--install", *arguments_of(installed.command.options)])
-        report(f"to install the agent again, run `{again}`")
+        report(f"to install the agent again, run `{install_command(installed.command.options)}`")
 
 
 class NotInstalled(Unfit):
@@ -212,6 +219,7 @@ def _save(plan: InstallPlan, report: Report) -> bool:
     is_recorded = recorded_state_dir(settings.namespace, settings.rpc_addr) == settings.state_dir
     try:
         record_state_dir(settings, settings.state_dir)
+        record_installation(settings, install_command(plan.options))
     except OSError as error:
         raise cannot_save(error) from None
     apply_change(change)
@@ -251,9 +259,8 @@ def _keep_running(
             if error.hint
             else "install and start cron, and let this user use it"
         )
-        again = shell_line(["polity", "agent", "--install", *arguments_of(plan.options)])
         problem = f"nothing will restart the agent after a crash or a reboot: {cron_error}, and {error}"
-        return None, NotInstalled(problem, hint=f"{hint}. Then run `{again}`")
+        return None, NotInstalled(problem, hint=f"{hint}. Then run `{install_command(plan.options)}`")
 
     if unit.install_unit(agent_unit, own_program(), arguments_of(plan.options)):
         reason = f", because {cron_error}" if cron_error and not has_unit else ""
@@ -294,22 +301,23 @@ def _is_up_to_date(
     started = command_of_process(running.pid) if running.pid else None
     if started is None or started.options != plan.options:
         return False
-    # A variable from the user's shell would outrank the saved settings at every reload.
-    allowed = [installed.command.environ, polity_variables(installed.cron_variables)]
-    return bool(agent_unit) or started.environ in allowed
+    if agent_unit:
+        return True
+    # The shell's variables would outrank the saved settings at every reload, and its PATH may find more.
+    actual, in_cron = started.environ, installed.agent_environment()
+    return actual.get("PATH") == in_cron["PATH"] and polity_variables(actual) == polity_variables(in_cron)
 
 
 @waiting_for("the agent to start")
 def _start_detached(words: list[str], installed: Installation) -> None:
-    """Run the command as cron will, so that a missing setting shows now and not after a power cut."""
-    environ = {name: value for name, value in os.environ.items() if not affects_polity(name)}
+    """Run the command as cron will, so that a missing setting or program shows now, not after a power cut."""
     done = subprocess.run(
         words,
         stdin=subprocess.DEVNULL,
         capture_output=True,
         errors="replace",
         cwd=expand_home("~"),
-        env=environ | polity_variables(installed.cron_variables),
+        env=installed.agent_environment(),
         start_new_session=True,  # Ctrl-C must not leave the node without an agent
     )
     if done.returncode:
@@ -327,3 +335,20 @@ def _report_start(settings: Settings, agent_unit: AgentUnit | None, verb: str, r
         raise Unfit("the agent is installed, but has exited", hint="run `polity doctor`")
     log = f"`{agent_unit.journalctl()}` shows its log" if agent_unit else f"it logs to {agent.log}"
     report(f"{verb} the agent as {agent.process}; {log}")
+
+
+def _report_vote_and_roles(settings: Settings, report: Report) -> None:
+    """Report the vote and the roles that the node keeps without its agent, according to its own ledger."""
+    with suppress(PolityError):
+        for name, path in ledgers_in(settings.state_dir, settings.namespace).items():
+            check_not_remote(settings.state_dir, settings.namespace, name)
+            node = stored_node_name(path)
+            with closing(open_ledger(settings.state_dir, settings.namespace, node)) as ledger:
+                roles = [role for role in current_roles(ledger) if tenure_in(ledger, role).holder == node]
+                is_voter = is_listed(ledger)
+            if roles:
+                report(f"{node} still holds {', '.join(roles)}, for as long as its Serf agent is alive")
+            if is_voter:
+                report(f"{node} is still a voter, and counts as a failed one without its agent")
+            if roles or is_voter:
+                report("to pass that on to other nodes, install the agent again, and run `polity leave`")

@@ -5,7 +5,6 @@ import pwd
 from typing import NamedTuple
 
 from polity_cli.agent.install.command import (
-    VARIABLES,
     AgentCommand,
     Options,
     command_of_process,
@@ -17,7 +16,7 @@ from polity_cli.agent.restart import check_keeps_votes
 from polity_cli.core.config.agent_records import has_ledger, recorded_state_dir, rpc_port
 from polity_cli.core.config.environment import DEFAULT_NAMESPACE, user_config_path
 from polity_cli.core.config.paths import expand_home, unwritable
-from polity_cli.core.config.settings import FEWEST_VOTERS, Settings
+from polity_cli.core.config.settings import FEWEST_VOTERS, VARIABLES, Settings
 from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration
@@ -36,17 +35,17 @@ class InstallPlan(NamedTuple):
 
 
 def wanted_command(request: AgentCommand, installed: Installation) -> AgentCommand:
-    """Return the request, completed by what is installed and by what cron's commands use."""
+    """Return the request, completed by what is installed, and then by what cron's commands use."""
     old = installed.command
     options = old.options | {"namespace": installed.namespace} | request.options
-    environ = {**polity_variables(installed.cron_variables), **old.environ, **request.environ}
+    environ = {**installed.in_cron.environ, **old.environ, **request.environ}
     for key in ("rpc_addr", "rpc_auth_file", "state_dir"):
         # A hand-written --state-dir outranks the shell, but a new address or token replaces the old one.
         name = "SERF_RPC_AUTH" if key == "rpc_auth_file" else VARIABLES[key]
         if key != "state_dir" and key not in request.options and name in request.environ:
             options.pop(key, None)
         # The shell may read another file than the one in which an earlier installation has saved these.
-        if not AgentCommand(options, environ).explicit(key) and (saved := _in_cron(installed).explicit(key)):
+        if not AgentCommand(options, environ).explicit(key) and (saved := installed.in_cron.explicit(key)):
             environ[VARIABLES[key]] = saved
     return AgentCommand(options, environ)
 
@@ -56,6 +55,7 @@ def plan_installation(
 ) -> InstallPlan:
     """Return the plan. Raises BadConfiguration and BadInput."""
     _check_home(installed)
+    _check_same_variables(installed)
     if not installed.commands:
         started = command_of_process(running.pid) if running and running.pid else None
         wanted = wanted._replace(
@@ -63,7 +63,7 @@ def plan_installation(
         )
     settings = _with_state_dir(wanted, running)
 
-    in_cron = _in_cron(installed)
+    in_cron = installed.in_cron
     token_file, is_token_new = token_file_for(settings, in_cron) if settings.rpc_auth else ("", False)
     values = lacking(in_cron, settings, token_file)
     if settings.rpc_user and settings.rpc_user != in_cron.explicit("rpc_user"):
@@ -146,9 +146,15 @@ def _with_state_dir(wanted: AgentCommand, running: RunningAgent | None) -> Setti
     return settings
 
 
-def _in_cron(installed: Installation) -> AgentCommand:
-    """Return what the user's own cron entries run with."""
-    return AgentCommand({}, polity_variables(installed.cron_variables))
+def _check_same_variables(installed: Installation) -> None:
+    """Raise BadConfiguration if the entries, which stay where they are, could start different agents."""
+    for entry in installed.entries:
+        if polity_variables(installed.crontab.variables(entry.line)) != installed.in_cron.environ:
+            raise BadConfiguration(
+                "nothing was changed, because your crontab sets a variable for polity between the agent's "
+                f"entries in lines {installed.entries[0].line + 1} and {entry.line + 1}",
+                hint="run `crontab -e` to move that variable above both, and repeat this command",
+            )
 
 
 def _check_home(installed: Installation) -> None:

@@ -8,11 +8,11 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.agent.install.command import VARIABLES, AgentCommand
+from polity_cli.agent.install.command import AgentCommand
 from polity_cli.core.config.agent_target import target_at
 from polity_cli.core.config.environment import SYSTEM_CONFIG, user_config_path
 from polity_cli.core.config.file import read_text
-from polity_cli.core.config.settings import Settings
+from polity_cli.core.config.settings import VARIABLES, Settings
 from polity_cli.errors import BadConfiguration, Unfit
 from polity_cli.system import files
 

@@ -2,10 +2,12 @@
 
 import os
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import cache
 
 import click
 
+from polity_cli.agent.install.restart_check import check_restart
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.invocation import open_invocation
@@ -16,7 +18,7 @@ from polity_cli.doctor.checks import run_checks
 from polity_cli.doctor.configuration import check_ignored_settings
 from polity_cli.doctor.finding import FAIL, Finding
 from polity_cli.doctor.text import label_of, labels_at, verdict
-from polity_cli.errors import SerfError, Unfit
+from polity_cli.errors import BadConfiguration, BadInput, SerfError, Unfit
 from polity_cli.system.waits import waiting_for
 
 
@@ -38,6 +40,8 @@ def doctor(as_json: bool, location: Location) -> int:
         load = cache(location.settings)  # a pipe can be read only once
         with waiting_for("Serf and the voters to answer the checks"):
             findings = [*run_checks(load), *check_ignored_settings(location.config)]
+            with suppress(BadConfiguration, BadInput):  # the first check reports it
+                findings += check_restart(load())
         failed = [finding.check for finding in findings if finding.level == FAIL]
         shown = [finding for finding in findings if finding.applies]
         error = None

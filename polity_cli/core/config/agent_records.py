@@ -21,6 +21,8 @@ STATE_DIR = "state-dir"
 """The kind of record that has the agent's state directory."""
 REDIRECT = "redirect"
 """The kind of record that has what only the shell's variables selected. See `agent/restart.py`."""
+INSTALLED = "installed"
+"""The kind of record that has the command with which the user has installed the agent."""
 _DEFAULT_PORT = "7373"
 
 

@@ -38,7 +38,7 @@ _LOG_LEVELS = ("debug", "info", "warning", "error")
 """A copy of the levels in `system/log.py`, which the hook must not import for each event."""
 
 # The keys of the configuration file, and the environment variables that override them.
-_VARIABLES = {
+VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
     "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
     "rpc_user": "POLITY_RPC_USER",
@@ -137,7 +137,7 @@ def load(
                 raise setting_error(sources[key], key, str(error), error.hint) from None
     values = {
         key: options.get(key) or variable(environ, name) or from_file.get(key)
-        for key, name in _VARIABLES.items()
+        for key, name in VARIABLES.items()
     }
     address = (values["rpc_addr"] or DEFAULT_RPC_ADDR).strip()
     token_file = expanded(values["rpc_auth_file"] or "") or _default_token_file(address, paths)

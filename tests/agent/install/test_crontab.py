@@ -48,15 +48,48 @@ def test_an_entry_keeps_its_place_delay_and_redirection_but_not_its_token():
     assert crontab.entries[0].command.environ == {"SERF_RPC_AUTH": "secret"}
     assert crontab.with_agent(crontab.entries, WORDS) == (
         "@reboot sleep 5; A=1 /bin/polity agent --detach >>log 2>&1\n"
-        "* * * * * /bin/polity agent --detach\nMAILTO=x\n"
+        "* * * * * A=1 /bin/polity agent --detach\nMAILTO=x\n"
     )
 
 
 def test_an_entry_with_another_schedule_keeps_its_variables_and_redirection():
     crontab = Crontab("*/5 * * * * A=1 polity agent --detach >>log 2>&1 # mine\n")
     assert crontab.with_agent(crontab.entries, WORDS) == (
-        "@reboot /bin/polity agent --detach\n* * * * * A=1 /bin/polity agent --detach >>log 2>&1 # mine\n"
+        "* * * * * A=1 /bin/polity agent --detach >>log 2>&1 # mine\n@reboot A=1 /bin/polity agent --detach\n"
     )
+
+
+BACKUP = "30 2 * * * backup\n"
+
+
+@pytest.mark.parametrize("label", ["#Ansible: {}\n", "# Puppet Name: {}\n", "# Chef Name: {}\n"])
+def test_a_label_stays_above_its_own_entry_and_goes_with_it(label):
+    def labelled(program):
+        boot, minute = (f"{schedule} {program} agent --detach\n" for schedule in ("@reboot", "* * * * *"))
+        return f"{label.format('a')}{minute}{label.format('b')}{BACKUP}{label.format('c')}{boot}{BACKUP}"
+
+    crontab = Crontab(f"{labelled('polity')}{label.format('d')}*/5 * * * * polity agent --detach\n{BACKUP}")
+    assert crontab.with_agent(crontab.entries, WORDS) == labelled("/bin/polity") + BACKUP
+    assert crontab.without(crontab.entries) == label.format("b") + BACKUP * 3
+
+
+def test_a_label_without_a_job_does_not_claim_a_new_entry():
+    assert Crontab(f"{BACKUP}#Ansible: gone\n").with_agent([], WORDS) == Crontab(BACKUP).with_agent([], WORDS)
+
+
+@pytest.mark.parametrize(
+    ("above", "remains"),
+    [
+        ("# Puppet Name: agent\nMAILTO=x\n", "MAILTO=x\n"),
+        (f"#Ansible: backup\n{BACKUP}", f"#Ansible: backup\n{BACKUP}"),
+        ("#Ansible: off\n#0 0 * * * disabled\n", "#Ansible: off\n#0 0 * * * disabled\n\n"),
+        ("# the agent\n", "# the agent\n\n"),
+    ],
+    ids=["variables", "another job", "a disabled job", "unknown"],
+)
+def test_a_removal_puts_no_comment_above_another_job(above, remains):
+    crontab = Crontab(f"{above}@reboot polity agent --detach\n* * * * * polity agent --detach\n{BACKUP}")
+    assert crontab.without(crontab.entries) == remains + BACKUP
 
 
 @pytest.mark.parametrize(
@@ -112,3 +145,9 @@ def test_a_crontab_that_has_changed_meanwhile_is_not_overwritten(program, home):
     with pytest.raises(Unfit, match="just changed"):
         write_crontab("old\n", "new\n")
     assert not (home / "written").exists()
+
+
+def test_a_write_that_has_no_effect_is_reported(program):
+    program('[ "$1" = -l ] && echo old || echo "Read-only file system" >&2')
+    with pytest.raises(Unfit, match="cannot be written: Read-only"):
+        write_crontab("old\n", "new\n")

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from polity_cli.agent.install import existing
+from polity_cli.agent.install import cron_daemon, existing
 from polity_cli.agent.install.command import AgentCommand, arguments_of
 from polity_cli.agent.install.crontab import Crontab
 from polity_cli.agent.install.plan import plan_installation, wanted_command
@@ -171,6 +171,26 @@ def test_a_variable_in_the_crontab_that_would_hide_the_setting_is_reported(node)
     node.crontab = "SERF_RPC_ADDR=127.0.0.1:1\n"
     with pytest.raises(BadConfiguration, match="crontab sets SERF_RPC_ADDR"):
         node.install(SERF)
+
+
+def test_entries_that_would_start_different_agents_are_reported(node):
+    variable, boot = "POLITY_STATE_DIR=votes\n", "@reboot polity agent --detach\n"
+    node.crontab = f"{boot}{variable}* * * * * polity agent --detach\n"
+    with pytest.raises(BadConfiguration, match="lines 1 and 3"):
+        node.install()
+    node.crontab = variable + node.crontab.replace(variable, "")
+    node.install()
+
+
+@pytest.mark.parametrize(("daemon", "path"), [(["cron", "-f"], "/usr/bin:/bin"), (["cron", "-P"], "/pam")])
+def test_the_first_agent_gets_the_environment_of_cron(node, home, monkeypatch, daemon, path):
+    (home / "environment").write_text('PATH="/pam"\nexport LANG=C.UTF-8\nA=pam\n')
+    monkeypatch.setattr(cron_daemon, "_PAM_FILES", [home / "environment", home / "missing"])
+    monkeypatch.setattr(cron_daemon, "_daemon_arguments", lambda: daemon)
+    node.crontab = "A=1\n@reboot B=$A SERF_RPC_AUTH=saved polity agent --detach\nC=1\n"
+    environ = existing.find_installation(AgentCommand({}, {})).agent_environment()
+    assert environ.keys() == {"PATH", "HOME", "LOGNAME", "SHELL", "LANG", "A", "B"}
+    assert (environ["PATH"], environ["HOME"], environ["A"], environ["B"]) == (path, str(home), "1", "1")
 
 
 def test_a_home_in_the_crontab_is_reported_with_a_line_that_restores_it(node, home):

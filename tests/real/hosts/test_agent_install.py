@@ -1,5 +1,6 @@
 """`polity agent --install` with real cron, systemd and pipx. `tests/agent/install/` has the details."""
 
+import json
 import re
 import shlex
 import shutil
@@ -111,6 +112,60 @@ def test_cron_restarts_the_agent_with_the_settings_of_the_shell(site):
     assert host.do(f"find {HOME} -name '*.ledger'") == f"{HOME}/state/polity/polity@db1.ledger\n"
 
 
+def restart_warning(host):
+    findings = json.loads(host.run(as_ops("polity doctor --json")).stdout)["findings"]
+    return next((finding for finding in findings if finding["check"] == "restart"), None)
+
+
+def test_doctor_notices_that_nothing_would_restart_the_agent(site):
+    (host,) = site.hosts
+    host.do("systemctl start cron")
+    host.do(as_ops(f"{SHELL} {INSTALL} --zone a"))
+    entries = crontab(host)
+    assert restart_warning(host) is None
+    write_crontab(host, "0 4 * * * backup\n")
+    warning = restart_warning(host)
+    assert "your crontab has no entry" in warning["text"]
+    host.do(as_ops(f"polity agent --stop; {re.search('`(.*?)`', warning['advice'])[1]}"))
+    assert (restart_warning(host), crontab(host)) == (None, f"0 4 * * * backup\n{entries}")
+    host.do("systemctl stop cron")
+    assert "cron is not running" in restart_warning(host)["text"]
+    host.do(as_ops("polity agent --uninstall"))
+    assert restart_warning(host) is None
+
+
+def test_an_agent_from_the_shell_is_replaced_by_one_with_the_environment_of_cron(site):
+    (host,) = site.hosts
+    host.do("systemctl start cron")
+    shell = "export PATH=~/bin:$PATH MINE=1;"
+    host.do(as_ops(f"{SHELL} {INSTALL}; crontab -r; polity agent --stop"))
+    host.do(as_ops(f"{shell} polity agent --vote --expect 3 --detach"))
+    write_crontab(host, "OURS=1\n")
+    assert "restarted the agent" in host.do(as_ops(f"{shell} {INSTALL}"))
+
+    def environment():
+        (pid,) = agents(host)
+        variables = host.do(as_ops(f"cat /proc/{pid}/environ")).split("\0")
+        return sorted(text for text in variables if not text.startswith(("PWD=", "_=", "SHLVL=")))
+
+    first = environment()
+    host.do(as_ops("polity agent --stop"))
+    host.do("systemctl stop cron; rm /run/crond.reboot; systemctl start cron")
+    wait_for(lambda: "is running" in host.run(as_ops("polity doctor")).stdout, 90, "cron's agent")
+    assert environment() == first
+    assert "OURS=1" in first
+
+
+def test_uninstall_needs_no_token_and_mentions_what_the_node_keeps(site):
+    (host,) = site.hosts
+    host.do("systemctl start cron")
+    host.do(as_ops(f"{SHELL} {INSTALL}; {FIRST_ELECTION}; rm ~/.config/polity/*token"))
+    output = host.do(as_ops("polity agent --uninstall"))
+    assert (crontab(host), agents(host)) == ("", [])
+    assert "db1 still holds primary" in output
+    assert "db1 is still a voter" in output
+
+
 def test_a_refused_installation_changes_nothing(site):
     (host,) = site.hosts
     host.do("systemctl start cron")
@@ -168,7 +223,9 @@ def test_without_cron_a_user_unit_runs_the_agent_after_a_power_cut(site):
     wait_for_holder(host)
     (pid,) = agents(host)
     assert re.fullmatch(r"ops .* --zone a\n", host.do(f"ps -o user=,args= {pid}"))
-    host.do(as_ops("polity agent --uninstall"))
+    assert restart_warning(host) is None
+    host.do("chown root /var/spool/cron/crontabs/ops")
+    assert "did not check your crontab" in host.do(as_ops("polity agent --uninstall"))
     assert (agents(host), host.do(f"find {HOME}/.config -name '*.service'")) == ([], "")
 
 

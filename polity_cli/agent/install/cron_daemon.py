@@ -1,0 +1,62 @@
+"""Finds the cron daemon, and works out the environment that it gives to a user's entries."""
+
+import os
+import re
+from contextlib import suppress
+from glob import glob
+from pathlib import Path
+
+from polity_cli.agent.install.crontab import variables_in
+from polity_cli.core.config.paths import expand_home
+from polity_cli.errors import Unfit
+from polity_cli.serf.listener import account_name
+from polity_cli.system import systemd
+
+_DAEMONS = "cron", "crond", "cronie", "fcron"
+_PAM_FILES = "/etc/environment", "/etc/default/locale"
+"""The files whose variables cron gets from pam_env."""
+_DEFAULT_PATH = "/usr/bin:/bin"
+"""That of Debian's cron. Others add to it, so a program that is found here is found there too."""
+
+
+def is_cron_running() -> bool:
+    """Return whether a cron daemon is running. The `crontab` program also works without one."""
+    if _daemon_arguments() is not None:
+        return True
+    if os.access("/proc/1/status", os.R_OK):
+        return False
+    # /proc hides root's processes, and only systemd could tell.
+    try:
+        return not systemd.is_running() or bool(systemd.systemctl("is-active", *_DAEMONS))
+    except Unfit:
+        return False
+
+
+def default_environment() -> dict[str, str]:
+    """Return the variables of an entry in a crontab that sets none."""
+    environ: dict[str, str] = {}
+    for path in _PAM_FILES:
+        with suppress(OSError):
+            lines = Path(path).read_text(errors="replace").split("\n")
+            environ |= variables_in(line.removeprefix("export ") for line in lines)
+    keeps_path = "PATH" in environ and "-P" in (_daemon_arguments() or ())  # as on Ubuntu
+    return environ | {
+        "PATH": environ["PATH"] if keeps_path else _DEFAULT_PATH,
+        "HOME": expand_home("~"),
+        "LOGNAME": account_name(os.geteuid()) or str(os.geteuid()),
+        "SHELL": "/bin/sh",
+    }
+
+
+def _daemon_arguments() -> list[str] | None:
+    """Return the command line of this machine's cron daemon, or None if /proc shows none."""
+    for process in map(Path, glob("/proc/[0-9]*")):
+        with suppress(OSError):
+            status = (process / "status").read_text(errors="replace")
+            name = status.partition("\n")[0].removeprefix("Name:\t")
+            is_in_container = re.search(r"(?m)^NSpid:\t\d+\t", status)
+            if name in (*_DAEMONS, "busybox") and not is_in_container:
+                words = (process / "cmdline").read_text(errors="replace").split("\0")
+                if name != "busybox" or words[1:2] == ["crond"]:
+                    return words
+    return None
