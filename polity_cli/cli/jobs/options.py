@@ -234,7 +234,10 @@ def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> RunSpec:
     connection_options = Location(**definition.location).args()
     job = RunSpec(
         definition.role,
-        CommandSpec(definition.argv, connection_options, given["stop_signal"], given["linger"]),
+        # systemd would stop the daemons with the job's unit, but only after the role has been released.
+        CommandSpec(
+            definition.argv, connection_options, given["stop_signal"], given["linger"], leaves_daemons=False
+        ),
         bounds,
         Slot(slot, schedule.line),
         reason=given["reason"],

@@ -261,14 +261,14 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     default=int(LINGER_S),
     show_default=True,
     help="How long background processes may keep running after CMD exits. If polity has to stop one that is "
-    "not a daemon, it exits with status 121 instead of 0. With 0, they are stopped immediately, and the "
-    "status is unchanged. Not for services.",
+    "not a daemon, it exits with status 121 instead of 0. With 0, it does not wait, and the status is "
+    "unchanged. Not for services.",
 )
 @click.option(
     "--leave-running",
     is_flag=True,
-    help="If CMD exits by itself, leave its background processes running without ROLE, for example a server "
-    "that an init script has started. Not for services, or with --slot, --retries or --linger.",
+    help="If CMD exits by itself, leave all its background processes running without ROLE, not only daemons. "
+    "If it is interrupted, still leave its daemons. Not for services, or with --slot, --retries or --linger.",
 )
 @health_options("CMD", "and exit with status 123")
 @click.option(

@@ -58,16 +58,18 @@ class AgentFiles(Protocol):
 
 
 class RunInvocation(NamedTuple):
-    """Identifies one `polity run` on a terminal. Role, node and term can be the same in two clusters."""
+    """Identifies one `polity run`. Role, node and term can be the same in two clusters."""
 
     id: str
     """A random value."""
     session: int
-    """The session ID of the terminal."""
+    """The ID of the session in which the command starts."""
     start_tick: int = 0
     """A time just before the command started, in clock ticks since the boot."""
     pid_scope: str = ""
     """Names the boot and the PID namespace to which both numbers apply. Empty if that is unknown."""
+    spares_daemons: bool = False
+    """Whether the run has --leave-running, so that its daemons never keep the role."""
 
 
 class RunRecord(NamedTuple):
@@ -93,7 +95,7 @@ class RunRecord(NamedTuple):
     is_on_terminal: bool = False
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
-    """None without a terminal."""
+    """None unless the work is a command."""
 
 
 class RunLock:
@@ -134,8 +136,8 @@ class RunLock:
         """
         record = self._new_record(role, term)
         if not term and self.invocation:
-            # No command has started, so newer processes on the terminal must not count as its survivors.
-            record = record._replace(invocation=RunInvocation(self.invocation.id, self.invocation.session))
+            # No command has started, so newer processes in the session must not count as its survivors.
+            record = record._replace(invocation=self.invocation._replace(start_tick=0, pid_scope=""))
         self._save(record, is_durable=not term)
 
     def forget_term(self, role: str) -> None:
@@ -254,6 +256,8 @@ class RunLock:
         if record.invocation is not None:
             fields |= {"id": record.invocation.id, "sid": record.invocation.session}
             fields |= {"tick": record.invocation.start_tick, "scope": record.invocation.pid_scope}
+            if record.invocation.spares_daemons:
+                fields["left"] = 1
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:
@@ -276,7 +280,11 @@ class RunLock:
 
 def _invocation_in(fields: dict[str, Any]) -> RunInvocation:
     return RunInvocation(
-        str(fields["id"]), int(fields["sid"]), int(fields.get("tick", 0)), str(fields.get("scope", ""))
+        str(fields["id"]),
+        int(fields["sid"]),
+        int(fields.get("tick", 0)),
+        str(fields.get("scope", "")),
+        "left" in fields,
     )
 
 

@@ -125,7 +125,9 @@ class CommandSpec(NamedTuple):
     linger_s: float = 0.0
     """How long background processes may keep running under the role after the command exits."""
     leaves_running: bool = False
-    """Whether background processes are spared if the command exits by itself."""
+    """Whether all background processes are spared if the command exits, and daemons if it is interrupted."""
+    leaves_daemons: bool = True
+    """Whether a lock or a job spares daemons (`process/daemons.py`) if the command exits by itself."""
     task_option: str = ""
     """An option that the user gave for background processes, which a service cannot have."""
 

@@ -135,23 +135,67 @@ def test_servers_that_are_left_running_hold_nothing(start, role, tmp_path, code,
     assert (tmp_path / "log").read_text() == ""
 
 
-@pytest.mark.parametrize("cause", ["SIGTERM", "SIGHUP", "SIGKILL", "recall", "unhealthy", "crash"])
-def test_a_command_that_is_stopped_leaves_nothing_running(start, node, role, tmp_path, cause):
-    health = ("--health-cmd", "test ! -e sick", "--health-interval", "0.2", "--health-retries", "1")
-    script = f"trap 'exit 0' TERM HUP; setsid sh -c '{CHILD}' & echo $$ >command; wait"
-    process = start("run", role, "--leave-running", *health, "sh", "-c", script)
-    child = pid_in(tmp_path / "child")
+def end_by(cause, process, node, role, folder):
     if cause == "recall":
         ask(node, "recall", role)
     elif cause == "unhealthy":
-        (tmp_path / "sick").touch()
+        (folder / "sick").touch()
     elif cause == "crash":
-        os.kill(pid_in(tmp_path / "command"), signal.SIGKILL)
-    else:
+        os.kill(pid_in(folder / "command"), signal.SIGKILL)
+    elif cause != "max-runtime":
         process.send_signal(signal.Signals[cause])
     process.wait(TIMEOUT_S)
-    wait_until_gone(child)
-    wait_until_named(child, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("cause", "options", "is_spared"),
+    [
+        *((cause, "--leave-running", True) for cause in ("SIGTERM", "SIGINT", "SIGHUP", "SIGKILL", "crash")),
+        ("recall", "--leave-running", False),
+        ("unhealthy", "--leave-running", False),
+        ("max-runtime", "--leave-running --max-runtime 3", False),
+        ("SIGTERM", "", False),
+        ("crash", "", False),
+    ],
+)
+def test_a_daemon_survives_only_an_interruption_with_the_option(
+    start, node, role, tmp_path, cause, options, is_spared
+):
+    health = ("--health-cmd", "test ! -e sick", "--health-interval", "0.2", "--health-retries", "1")
+    daemon = "setsid sh -c 'echo $$ >daemon; exec sleep 600' &"
+    script = f"trap 'exit 0' TERM HUP; {daemon} echo $$ >command; {CHILD}"
+    process = start("run", role, *options.split(), "--kill-grace", "2", *health, "sh", "-c", script)
+    child, daemon = pid_in(tmp_path / "child"), pid_in(tmp_path / "daemon")
+    end_by(cause, process, node, role, tmp_path)
+    assert start("run", role, "--wait", "true").wait(TIMEOUT_S) == 0
+    assert (is_running(child), is_running(daemon)) == (False, is_spared)
+    if options:
+        assert (f"(process {daemon})" in (tmp_path / "log").read_text()) != is_spared
+
+
+def test_the_step_of_a_session_gets_the_stop_signal_once_its_leader_has_exited(start, role, tmp_path):
+    """As su(1) does, the command passes the signal only to the leader of the new session."""
+    (tmp_path / "step").write_text(
+        "trap 'touch cleaned; exit' TERM; echo $$ >child; while :; do sleep 0.1; done"
+    )
+    script = "trap 'sleep 1; kill $!' TERM; setsid sh -c 'sh step; true' & wait"
+    process = start("run", role, "--leave-running", "--kill-grace", "20", "sh", "-c", script)
+    pid_in(tmp_path / "child")
+    process.terminate()
+    process.wait(TIMEOUT_S)
+    assert (tmp_path / "cleaned").exists()
+
+
+@pytest.mark.parametrize(("cause", "is_spared"), [("SIGTERM", True), ("recall", False)])
+def test_only_a_lost_role_stops_a_daemon_after_the_exit(start, node, role, tmp_path, cause, is_spared):
+    after_exit = (
+        "(while grep -q '^State:.[^Z]' /proc/$$/status; do sleep 0.1; done; sleep 1; " + CHILD + ") &"
+    )
+    script = f"setsid sh -c 'echo $$ >daemon; exec sleep 600' & {after_exit}"
+    process = start("run", role, "--linger", "600", "sh", "-c", script)
+    child, daemon = pid_in(tmp_path / "child"), pid_in(tmp_path / "daemon")
+    end_by(cause, process, node, role, tmp_path)
+    assert (is_running(child), is_running(daemon)) == (False, is_spared)
 
 
 @pytest.mark.parametrize("victim", ["runner", "watchdog"])
@@ -166,7 +210,8 @@ def test_servers_that_are_stopped_despite_the_option_are_named(start, role, tmp_
     else:
         process.terminate()
         wait_until_named(pid_in(tmp_path / "child"), tmp_path)  # the forwarded signal itself has ended it
-    wait_until_named(daemon, tmp_path)
+    process.wait(TIMEOUT_S)
+    assert (f"(process {daemon})" in (tmp_path / "log").read_text()) == (victim == "watchdog")
 
 
 def test_an_interrupted_command_keeps_its_role_on_failure_even_with_status_0(start, node, role, tmp_path):
@@ -180,16 +225,46 @@ def test_an_interrupted_command_keeps_its_role_on_failure_even_with_status_0(sta
     assert f"`polity resign {role}`" in (tmp_path / "log").read_text()
 
 
-def test_a_deployment_that_is_killed_leaves_nothing_running(start, role, tmp_path):
-    process = start("run", role, "--leave-running", "--slot-id", "1", "sh", "-c", f"{SERVERS}; kill -9 $$")
+def test_a_deployment_that_is_killed_leaves_only_daemons_running(start, role, tmp_path):
+    detached = "setsid sh -c 'echo $$ >daemon; exec sleep 600' & until [ -s daemon ]; do sleep 0.1; done"
+    script = f"sleep 600 & echo $! >child; {detached}; kill -9 $$"
+    process = start("run", role, "--leave-running", "--slot-id", "1", "sh", "-c", script)
     assert process.wait(TIMEOUT_S) == 128 + signal.SIGKILL
-    assert not is_running(pid_in(tmp_path / "daemon"))
-    assert "--leave-running does not apply" in (tmp_path / "log").read_text()
+    assert [is_running(pid_in(tmp_path / name)) for name in ("child", "daemon")] == [False, True]
+    assert "--leave-running spares only daemons" in (tmp_path / "log").read_text()
 
 
-@pytest.mark.parametrize("options", [(), ("--service")], ids=["lock", "service"])
-def test_servers_are_stopped_by_default_and_only_a_lock_suggests_the_option(start, role, tmp_path, options):
+@pytest.mark.parametrize("code", [0, 4])
+@pytest.mark.parametrize("options", ["", "--slot-id 1 --linger 1"], ids=["lock", "job"])
+def test_a_daemon_keeps_running_and_holds_nothing(start, role, tmp_path, options, code):
+    script = f"setsid sleep 600 & echo $! >daemon; exit {code}"
+    assert start("run", role, *options.split(), "sh", "-c", script).wait(TIMEOUT_S) == code
+    assert start("run", role, "true").wait(TIMEOUT_S) == 0
+    daemon = pid_in(tmp_path / "daemon")
+    assert sorted(os.listdir(f"/proc/{daemon}/fd")) == ["0", "1", "2"]
+    (line,) = (tmp_path / "log").read_text().splitlines()
+    assert f"without the lock: sleep (process {daemon})" in line
+    assert "--service" in line
+
+
+def test_the_daemon_of_a_service_is_stopped(start, role, tmp_path):
     daemon = "setsid sleep 600 & echo $! >daemon"
-    assert start("run", role, *options, "sh", "-c", daemon).wait(TIMEOUT_S) == 0
+    assert start("run", role, "--service", "sh", "-c", daemon).wait(TIMEOUT_S) == 0
     assert not is_running(pid_in(tmp_path / "daemon"))
-    assert ("--leave-running" in (tmp_path / "log").read_text()) == (not options)
+    assert "--leave-running" not in (tmp_path / "log").read_text()
+
+
+@pytest.mark.parametrize("options", ["", "--leave-running"])
+def test_killing_both_processes_of_polity_ends_a_step_under_timeout(start, role, tmp_path, options):
+    daemon = "setsid sh -c 'echo $$ >daemon; exec sleep 600' &"
+    script = f"echo $PPID >watchdog; {daemon} timeout 600 sh -c 'echo $$ >child; exec sleep 600'; true"
+    process = start("run", role, *options.split(), "--lease", "10", "sh", "-c", script)
+    child, daemon = pid_in(tmp_path / "child"), pid_in(tmp_path / "daemon")
+    process.send_signal(signal.SIGSTOP)
+    signal_all([pid_in(tmp_path / "watchdog"), process.pid], signal.SIGKILL)
+    wait_until_gone(child)
+    # Without the option, the daemon cannot be told from a step under su(1).
+    assert start("run", role, "--wait-for", "30" if options else "2", "true").wait(TIMEOUT_S) == (
+        0 if options else 3
+    )
+    assert is_running(daemon)

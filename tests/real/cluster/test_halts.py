@@ -10,7 +10,8 @@ from polity_cli.devcluster import wait_for
 from polity_cli.roles.run.run_locks import is_left_behind, paths
 from tests.cli.on_nodes import bootstrap_with_one_to_spare, run
 from tests.real.cluster.commands import ask, ledger_of
-from tests.real.cluster.runs import pid_in
+from tests.real.cluster.runs import end, pid_in, running
+from tests.support.privileges import AS_NOBODY, sudo  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.slow
 
@@ -97,6 +98,19 @@ def test_a_halt_is_shown_until_the_command_succeeds(nodes, role, tmp_path, endin
         run(failed, "run", role, *HALTING, "test", "!", "-e", str(tmp_path / "next"), code=0)
         assert waiter.wait(TIMEOUT_S) == 0
     assert halts_in_status(observer, role) == []
+
+
+def test_a_success_that_leaves_processes_which_cannot_be_killed_halts(nodes, role, tmp_path, sudo):  # noqa: F811
+    left = tmp_path / "left"
+    script = (
+        f"{sudo} sh -c 'echo $$ >{left}; exec sleep 60' >&- 2>&- & until [ -s {left} ]; do sleep 0.1; done"
+    )
+    options = "--keep-on-failure", "--linger", "0", "--kill-grace", "1"
+    with running(nodes[0], role, *options, "sh", "-c", script, user=AS_NOBODY) as process:
+        code, _, error = end(process)
+    os.kill(pid_in(left), signal.SIGKILL)
+    assert (code, "left processes that could not be killed" in error) == (0, True), error
+    assert run(nodes[1], "who", "--quiet", role, code=0)[0] == f"{nodes[0].name}\n"
 
 
 def test_a_halt_ends_with_its_term(nodes, role):

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.system.processes import is_running, of_environment
+from polity_cli.system.processes import is_running, of_environment, signal_all
 from tests.cli.on_nodes import bootstrap_with_one_to_spare, run
 from tests.real.cluster.commands import ask, bootstrapped
 from tests.real.cluster.runs import pid_in
@@ -24,6 +24,8 @@ pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 90
 SSHD = "/usr/sbin/sshd"
+DAEMON = "setsid sleep 600 &>/dev/null &"
+STOPS, SPARES = "which polity is stopping: ", "keeps running without the lock: "
 
 
 @pytest.fixture
@@ -53,7 +55,8 @@ def lock(node, role, tmp_path, tty):  # noqa: F811
             check=False,
         )
 
-    return lock
+    yield lock
+    signal_all(of_environment(f"TEST_FOLDER={tmp_path}"), signal.SIGKILL)
 
 
 def test_a_lock_fails_over_unless_that_is_turned_off(cluster, tmp_path):
@@ -87,23 +90,32 @@ def test_a_lock_is_held_until_its_output_is_complete(lock, node, role, tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("script", "options", "code"),
+    ("script", "options", "code", "left"),
     [
-        ("sleep 600 &", "--linger 0.2", 121),
-        ("sleep 600 & setsid sleep 600 &", "--linger 0.2", 121),
-        ("sleep 600 & exit 7", "--linger 0.2", 7),
-        ("sleep 600 &", "--linger 600 --max-runtime 2", 121),
-        ("sleep 600 &", "--linger 0", 0),
-        ("sleep 600 &", "--linger 0 --slot-id 1", 0),
-        ("setsid sleep 600 &", "--linger 600", 0),
-        ("setsid sleep 600 &", "--linger 2 --slot-id 1", 0),
+        ("sleep 600 &", "--linger 0.2", 121, 0),
+        (f"sleep 600 & {DAEMON}", "--linger 1", 121, 1),
+        (f"trap '' TERM; sleep 600 & {DAEMON}", "--linger 1 --kill-grace 1", 121, 1),
+        ("sleep 600 & exit 7", "--linger 0.2", 7, 0),
+        (f"sleep 600 & {DAEMON}", "--linger 600 --max-runtime 2", 121, 0),
+        (f"sleep 600 & {DAEMON} sleep 1", "--linger 0", 0, 1),
+        ("sleep 600 &", "--linger 0 --slot-id 1", 0, 0),
+        (DAEMON, "--linger 600 --slot-id 1 --max-runtime 2", 0, 0),
     ],
 )
-def test_stopping_any_process_but_a_daemon_is_no_success(lock, tmp_path, script, options, code):
+def test_stopping_any_process_but_a_daemon_is_no_success(lock, tmp_path, script, options, code, left):
     done = lock(script, *options.split())
     assert done.returncode == code, done
-    assert "which polity is stopping: " in done.stderr
-    assert of_environment(f"TEST_FOLDER={tmp_path}") == []
+    assert (STOPS in done.stderr, SPARES in done.stderr) == (True, bool(left))
+    assert len(of_environment(f"TEST_FOLDER={tmp_path}")) == left
+
+
+@pytest.mark.parametrize("slot", ["", "--slot-id 1"], ids=["lock", "job"])
+def test_a_daemon_that_forks_twice_and_logs_needs_the_option_that_its_message_names(lock, tmp_path, slot):
+    script = "setsid -w sh -c 'sleep 600 &' &>log"
+    done = lock(script, "--linger", "0.2", *slot.split())
+    assert (done.returncode, "use --leave-running" in done.stderr) == (121, True)
+    assert lock(script, "--leave-running", *slot.replace("1", "2").split()).returncode == 0
+    assert len(of_environment(f"TEST_FOLDER={tmp_path}")) == 1
 
 
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can use su without a password")
@@ -131,14 +143,14 @@ def test_a_lock_waits_for_the_processes_in_the_session_of_su(lock, tmp_path, scr
     [
         ("sleep 600 &", "--linger 0.2", 121),
         ("sleep 600 &", "--linger 0.2 --slot-id 1", 121),
-        ("setsid sleep 600 &", "--linger 600", 0),
+        (DAEMON, "--linger 600", 0),
         ('setsid sh -c "sleep 600 &" </dev/null &>/dev/null', "--linger 600", 0),
     ],
 )
 def test_a_process_of_su_is_a_daemon_only_if_it_has_detached(lock, script, options, code):
     done = lock(f"{SU} '{script}'", *options.split())
     assert done.returncode == code, done
-    assert "which polity is stopping: " in done.stderr
+    assert (STOPS if code else SPARES) in done.stderr
 
 
 @needs_root
@@ -208,8 +220,9 @@ def ssh(tmp_path):
 
 
 @pytest.mark.parametrize("host", ["direct", "behind"])
-def test_a_lock_does_not_wait_for_the_master_of_ssh(lock, ssh, tmp_path, host):
-    done = lock(f"{ssh} {host} echo hello && {ssh} -O check {host}", "--linger", "600")
-    assert (done.returncode, done.stdout) == (0, "hello\n"), done
-    assert "Master running" in done.stderr
-    assert of_environment(f"TEST_FOLDER={tmp_path}") == []
+@pytest.mark.parametrize(("rest", "linger", "code"), [("", "600", 0), ("sleep 600 &", "0.2", 121)])
+def test_a_lock_leaves_the_master_of_ssh_running(lock, ssh, host, rest, linger, code):
+    done = lock(f"{ssh} {host} echo hello 2>log; {rest}", "--linger", linger)
+    assert (done.returncode, done.stdout) == (code, "hello\n"), done
+    reused = lock(f"{ssh} -O check {host} && {ssh} {host} true && {ssh} -O exit {host}")
+    assert (reused.returncode, SPARES in reused.stderr) == (0, False), reused

@@ -367,7 +367,7 @@ def test_other_nodes_wait_for_processes_that_could_not_be_killed(
 def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
     cluster: ClusterFactory, tmp_path: Path, sudo: str, tty: tuple[str, ...]
 ) -> None:
-    """This user cannot see whether there are any, and sudo(8) removes the variables that would tell."""
+    """sudo(8) removes the run's variables, so only their session shows that they may belong to it."""
     n1, *_ = bootstrapped(
         cluster(3, voters="agent", env={"POLITY_TEND": "0"})
     ).nodes  # no agent gives the role back
@@ -380,11 +380,7 @@ def test_a_users_next_run_waits_for_root_processes_left_by_a_killed_run(
             run.kill()
             with running(n1, "job", *TIGHT, "--", *starts(second), user=AS_NOBODY) as other:
                 code, _, err = end(other)
-            if tty:  # the terminal's session shows that root's processes are still there
-                assert (code, f"process {pid}," in err, second.exists()) == (NO, True, False), err
-            else:
-                assert code == OK, err
-                assert "the command starts once the previous one on n1 has stopped" in err
+            assert (code, f"process {pid}," in err, second.exists()) == (NO, True, False), err
         finally:
             os.kill(pid, signal.SIGKILL)
 

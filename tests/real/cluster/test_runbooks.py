@@ -890,13 +890,14 @@ def test_a_sighup_after_a_logout_is_forwarded(start, target):
     assert log.read_text().split() == ["SIGHUP", "SIGUSR1", "SIGHUP"]
 
 
-def test_a_server_that_is_stopped_after_ctrl_c_is_named(start):
+@pytest.mark.parametrize("event", [CTRL_C, HANG_UP], ids=["ctrl-c", "hang-up"])
+def test_a_server_that_is_left_running_survives_an_interruption(start, node, role, event):
     line = f"{POLITY} run $role --leave-running -- sh step"
     runbook = start(line, f"setsid sh -c '{WORKS}' & wait")
     server = runbook.wait_for_step()
-    runbook.send(CTRL_C)
-    runbook.see(f"(process {server}). --leave-running does not apply")
-    assert not is_running(server)
+    runbook.send(event)
+    wait_for(lambda: ask(node, "who", role).code == VACANT, TIMEOUT_S, "the release")
+    assert is_running(server)
 
 
 def test_a_process_left_running_does_not_keep_the_role_if_polity_dies_during_the_release(start, node, role):

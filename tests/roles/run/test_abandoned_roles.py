@@ -190,17 +190,17 @@ def test_an_agent_releases_dead_holds_immediately_and_commands_later_with_backof
 
 
 @pytest.mark.parametrize("has_finished", [False, True], ids=["killed", "left running on purpose"])
-def test_the_survivors_of_a_run_on_a_terminal_keep_its_role(tmp_path, monkeypatch, has_finished):
+def test_the_survivors_of_a_run_keep_its_role(tmp_path, monkeypatch, has_finished):
     monkeypatch.setattr("polity_cli.system.processes.family", lambda pid: [pid])  # ours is a child
     role = tmp_path.name
     place = str(tmp_path), "polity", "n1"
     with closing(run_locks.lock_run(*place, role, agent=str(tmp_path))) as lock:
-        lock.is_on_terminal = True
+        lock.invocation = run_locks.RunInvocation(role, session=1)
         lock.write(role, 7)
         if has_finished:
             lock.note_idle()
-    variables = {"POLITY_ROLE": role, "POLITY_NODE": "n1", "POLITY_TERM": "7"}
-    survivor = ["sh", "-c", "echo; read x"]
+    variables = {"POLITY_INVOCATION": role}
+    survivor = ["setsid", "sh", "-c", "echo; read x"]
     with subprocess.Popen(survivor, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         process.stdout.readline()
         release_abandoned(session_of(**{role: Verdict.RECALLED}), SETTINGS._replace(state_dir=str(tmp_path)))
@@ -243,10 +243,10 @@ def test_the_parent_of_a_step_under_sudo_is_suspended_until_that_has_exited(tmp_
             AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 15.0).due()
             assert os.WIFSTOPPED(os.waitpid(parent.pid, os.WUNTRACED)[1])
             assert f"process {step}" in caplog.text
-            assert step in kill_survivors(record, "n1"), "a later search keeps the role on this node too"
+            assert step in kill_survivors(record), "a later search keeps the role on this node too"
             os.kill(step, signal.SIGKILL)
             wait_for(lambda: not processes.is_running(step), 10, "the step's exit")
-            assert kill_survivors(record, "n1") == []
+            assert kill_survivors(record) == []
             assert parent.wait(10) == -signal.SIGKILL
         finally:
             processes.signal_all([step], signal.SIGKILL)

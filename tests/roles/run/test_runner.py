@@ -246,8 +246,8 @@ def test_unrelated_orphans_are_reaped(tmp_path: Path) -> None:
 
 
 def test_a_server_that_daemonizes_is_reported_with_a_hint(caplog, tmp_path: Path) -> None:
-    runner = make_runner(tmp_path, "/bin/sh", "-c", "setsid -f sleep 60")
-    assert run(runner) == Ended(0)
+    runner = make_runner(tmp_path, "/bin/sh", "-c", "setsid -f sleep 60", is_service=True)
+    assert run(runner) == Ended(0, has_detached=True)
     (line,) = caplog.messages
     assert "sleep (process " in line
     assert "Run servers in the foreground" in line

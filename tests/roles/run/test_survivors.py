@@ -34,7 +34,7 @@ file = RunLock("", os.open(sys.argv[1], os.O_RDONLY))
 os.setgid(65534)
 os.setuid(65534)
 for _ in sys.stdin:
-    print(*kill_survivors(file.record(), "n1"), flush=True)
+    print(*kill_survivors(file.record()), flush=True)
 """
 WORKS = "echo $$ >step.pid; while [ -e working ]; do sleep 0.05; done"
 
@@ -180,7 +180,7 @@ from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.releasing.survivors import kill_survivors
 from polity_cli.system.proxy import fork_runner
 fork_runner()
-exit(len(kill_survivors(RunLock("", os.open({run.lock.path!r}, os.O_RDONLY)).record(), "n1")))
+exit(len(kill_survivors(RunLock("", os.open({run.lock.path!r}, os.O_RDONLY)).record())))
 """
     (run.folder / "successor").write_text(program)
     run.terminal.type(

@@ -354,6 +354,13 @@ class Runner:
                 self._on_cut(" ".join(rest))
             case WatchdogEvent.STOPPED:
                 logger.warning("%s", unspared_message(" ".join(rest)))
+            case WatchdogEvent.SPARED:
+                logger.warning(
+                    "the command of %s left a daemon, which keeps running without the lock: %s. A server "
+                    "that may run only once needs --service, and must stay in the foreground",
+                    self._held.spec.role,
+                    " ".join(rest),
+                )
             case WatchdogEvent.SURVIVORS:
                 self._has_survivors = True
                 logger.error("%s", cannot_kill_message(map(int, rest)))
@@ -397,7 +404,7 @@ class Runner:
                 f". Use --linger (currently {self._command.linger_s:.10g} s) to give them more time, or "
                 "--linger 0 if they do not matter"
             )
-            if not spec.is_job:
+            if not (spec.slot and (spec.slot.line or spec.has_retries)):  # these refuse the option
                 advice += ". For a server that should keep running without the lock, use --leave-running"
         logger.warning(
             "the command of %s may be incomplete: it exited but left background processes, which polity is "

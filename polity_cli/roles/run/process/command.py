@@ -158,22 +158,24 @@ class RunningCommand:
     def _is_stop_request(self, number: int) -> bool:
         return number in (*signals.STOP_SIGNALS, self._stop_signal)
 
-    def send_stop_signal(self, grace_s: float) -> set[int]:
-        """Send the stop signal to all processes, except those that got it within the last `grace_s`.
+    def send_stop_signal(self, grace_s: float, running: Collection[int], spared: Collection[int]) -> set[int]:
+        """Send the stop signal to the `running` processes, except those that got it within `grace_s`.
 
         Some programs abort their clean-up at a second signal. An earlier HUP or QUIT may have had another
         purpose, so `grace_s` applies to it only if it was sent in place of TERM.
 
-        Returns the processes that were sent the signal.
+        The `spared` processes get no signal. Returns the processes that were sent one.
         """
         was_terminated = boottime_s() < self._forwarded_s.get(signal.SIGTERM, -inf) + grace_s
         is_unclear = self._stop_signal in (signal.SIGHUP, signal.SIGQUIT) and not was_terminated
         recent_s = signals.SAME_REQUEST_S if is_unclear else grace_s
         self.got_stop_signal = True
-        running = self.running()
-        outside = set(running) - set(self._members())
+        members = set(self._members())
+        outside = set(running) - members
         has_group_got_it = self.has_received(self._stop_signal, within_s=recent_s)
-        if not has_group_got_it:
+        if not has_group_got_it and members.intersection(spared):
+            processes.signal_all(sorted(members.intersection(running)), self._stop_signal)
+        elif not has_group_got_it:
             # Signal the group in one call: a shell whose child exited first would not run its trap.
             self._signal_group(self._stop_signal)
         processes.signal_all(sorted(outside), self._stop_signal)  # parents mostly have the lower IDs

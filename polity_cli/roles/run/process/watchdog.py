@@ -19,13 +19,14 @@
                      ◄────      left PROCESSES     the command has ended by itself; stops its other processes
                      ◄────      cut PROCESSES      the same, with `linger_s`, for processes other than daemons
                      ◄────      stopped PROCESSES  it has stopped these despite `leaves_running`
+                     ◄────      spared PROCESSES   these daemons keep running because of `leaves_daemons`
                      ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
 
 Wherever the command would get TERM, it gets the run's stop signal. Background processes may keep running
-for `linger_s` after the command exits, under the same deadline and the same orders. With `leaves_running`,
-those of a command that exits by itself are no longer supervised at all.
+for `linger_s` after the command exits, under the same deadline and the same orders. `leaves_daemons` and
+`leaves_running` exempt some of them from the stop, but never after `stop`, `end` or the deadline.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command, and then
@@ -109,6 +110,7 @@ class WatchdogEvent(StrEnum):
     LEFT = "left"
     CUT = "cut"
     STOPPED = "stopped"
+    SPARED = "spared"
     SURVIVORS = "survivors"
     ENDED = "ended"
 
@@ -129,8 +131,10 @@ class Assignment(NamedTuple):
     lock_name: str = ""
     linger_s: float = 0.0
     """How long background processes may keep running after the command exits, while the role is held."""
+    leaves_daemons: bool = False
+    """Whether daemons (`daemons.py`) are spared if the command exits by itself."""
     leaves_running: bool = False
-    """Whether background processes are spared if the command exits by itself."""
+    """Whether all background processes are spared then, and daemons even after an interruption."""
     is_on_terminal: bool = False
     invocation_id: str = ""
     is_job: bool = False
@@ -173,7 +177,7 @@ def serve(assignment: Assignment, orders: int, events: int, mask: Collection[int
 def note_runner_death(assignment: Assignment) -> bool:
     """Record that the command has ended, and return whether to release its role.
 
-    Later processes on its terminal are then not taken for the command, and a repetition need not wait.
+    Later processes in its session are then not taken for the command, and a repetition need not wait.
     """
     if not (assignment.invocation_id or assignment.halts):
         return True
@@ -200,6 +204,14 @@ def _release_role(assignment: Assignment, term: str, ignored: Collection[int]) -
     os.execv(assignment.resign[0], assignment.release_command(term))
 
 
+class _ProcessSearch(NamedTuple):
+    """The running processes of a command that is ending, and how long it took to find them."""
+
+    to_stop: list[int]
+    spared: set[int]
+    took_s: float
+
+
 class _CommandWatchdog:
     """Serves one runner and starts one command, which inherits neither `orders` nor `events`."""
 
@@ -221,8 +233,9 @@ class _CommandWatchdog:
         self._deadline_s = 0.0
         self._suspension: Suspension | None = None
         self._must_stop = False
-        self._may_delay_stop = True
-        """False once there is another reason to stop the command than the death of the runner."""
+        self._must_stop_all = False
+        """Whether polity itself stops the command, because of a lost role, a time limit or a failed check."""
+        self._may_spare_daemons = assignment.leaves_running
         self._is_done = False
         self._is_exit_seen = False
         """Whether the first process had exited before any key that is reported from now on."""
@@ -247,7 +260,7 @@ class _CommandWatchdog:
 
     def _stop_now(self) -> None:
         self._must_stop = True
-        self._may_delay_stop = False
+        self._must_stop_all = True
 
     def _supervise(self) -> int | None:
         """Return the command's status once no process needs the role; None if it cannot be started."""
@@ -260,23 +273,41 @@ class _CommandWatchdog:
         if self._assignment.is_on_terminal and command.has_ended():
             self._collect_keys(command)
         ended_by_itself = command.has_ended() and not command.got_stop_signal
+        if self._assignment.leaves_daemons and command.has_exited_by_itself():
+            self._may_spare_daemons = True
         if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
             self._end_suspension()
             command.disown()
         elif ended_by_itself and self._may_linger(command):
             exited_s = boottime_s()
-            has_reported = self._let_children_finish(command)
-            self._end(command, exited_s=None if has_reported else exited_s)
+            was_cut_short = self._let_children_finish(command)
+            self._end(command, exited_s=None if was_cut_short else exited_s)
         elif ended_by_itself:
             self._end(command, exited_s=boottime_s())
-            self._report_unspared()
         else:
             self._end(command, reports_cut=bool(self._assignment.linger_s))
-            self._report_unspared()
+        self._report_unspared()
         return command.reap()
 
     def _may_linger(self, command: RunningCommand) -> bool:
         return self._assignment.linger_s > 0 and (self._assignment.is_job or not command.killed_by())
+
+    def _spares_daemons(self) -> bool:
+        return self._may_spare_daemons and not self._must_stop_all
+
+    def _find_processes(self, command: RunningCommand) -> _ProcessSearch:
+        started_s = boottime_s()
+        command.reap_orphans()
+        running = command.running()
+        to_stop = command.unfinished(running) if running and self._spares_daemons() else running
+        return _ProcessSearch(to_stop, set(running).difference(to_stop), boottime_s() - started_s)
+
+    def _leave_daemons(self, command: RunningCommand, daemons: Collection[int]) -> None:
+        """Let these processes outlive the watchdog. A daemon's proxy is still in the command's group."""
+        if daemons:
+            command.disown()
+            if not self._assignment.leaves_running:
+                self._report(WatchdogEvent.SPARED, _names(sorted(daemons)))
 
     def _note_unspared(self, command: RunningCommand) -> None:
         """Remember the processes that `leaves_running` would have spared, before a signal ends them."""
@@ -285,7 +316,7 @@ class _CommandWatchdog:
 
     def _report_unspared(self) -> None:
         """Report the processes that were stopped despite `leaves_running`. This must not delay their stop."""
-        names = [name for pid, name in self._unspared.items() if pid not in self.survivors]
+        names = [name for pid, name in self._unspared.items() if not processes.is_running(pid)]
         if names and self.is_runner_dead:
             _warn(unspared_message(", ".join(names)))
         elif names:
@@ -339,6 +370,7 @@ class _CommandWatchdog:
             left_s = self._deadline_s - boottime_s()
             if left_s <= 0:
                 self._report(WatchdogEvent.STOPPING)
+                self._stop_now()
                 return
             command.reap_orphans()
             if not self._assignment.is_on_terminal:
@@ -347,7 +379,7 @@ class _CommandWatchdog:
             self._follow_orders(command, min(left_s, delay_s), command.exit_pidfd)
 
     def _let_children_finish(self, command: RunningCommand) -> bool:
-        """Wait for the command's background processes. Return whether they were reported as overdue."""
+        """Wait for the command's background processes. Return whether the wait was cut short."""
         assignment = self._assignment
         started_s = boottime_s()
         until_s = started_s + assignment.linger_s
@@ -362,7 +394,7 @@ class _CommandWatchdog:
                 self._report(WatchdogEvent.STOPPING)
                 self._stop_now()
             elif now_s >= until_s:
-                self._stop_now()
+                self._must_stop = True
             elif not self._must_stop:
                 if now_s >= explain_at_s:
                     explain_at_s = inf
@@ -370,7 +402,8 @@ class _CommandWatchdog:
                 delay_s = min(max(EXIT_POLL_S, now_s - started_s), _CHECK_STOPPED_S)
                 self._follow_orders(command, min(delay_s, until_s - now_s, self._deadline_s - now_s))
             if self._must_stop or self._is_done or command.got_stop_signal:
-                self._report(WatchdogEvent.CUT if unfinished else WatchdogEvent.LEFT, names)
+                if unfinished or not self._spares_daemons():
+                    self._report(WatchdogEvent.CUT if unfinished else WatchdogEvent.LEFT, names)
                 return True
             command.reap_orphans()
         return False
@@ -378,7 +411,7 @@ class _CommandWatchdog:
     def _end(
         self, command: RunningCommand, *, exited_s: float | None = None, reports_cut: bool = False
     ) -> None:
-        """Stop all processes of the command, because the role is about to be released.
+        """Stop the command's processes, except spared daemons, because the role is about to be released.
 
         If the command has exited by itself at `exited_s`, they first get a moment to exit, and those that
         remain are reported. After a hang-up or a key, they get up to half of the kill grace, unless polity
@@ -394,34 +427,46 @@ class _CommandWatchdog:
             signal_at_s = exited_s + min(_LEFTOVER_EXIT_WAIT_S, self._assignment.kill_grace_s / 2)
         cleaned_up_at_s = started_s + self._assignment.kill_grace_s / 2
         was_signalled = False
+        passed_over: set[int] = set()
         while not self._is_done:
-            running, search_s = _find_processes(command)
+            found = self._find_processes(command)
+            running, spared, search_s = found
             now_s = boottime_s()
-            if not running:
+            if not running and (not spared or now_s >= signal_at_s):
+                self._leave_daemons(command, spared)
                 break
             may_cut = reports_cut and command.has_ended()
             if now_s >= kill_at_s:
                 if may_cut and (unfinished := command.unfinished(running)):
                     self._report(WatchdogEvent.CUT, _names(unfinished))
-                self._kill(command, running, search_s)
+                self._kill(command, found)
                 break
             delay_s = min(_poll_interval_s(now_s - started_s, search_s), kill_at_s - now_s)
             if now_s < signal_at_s:
                 delay_s = min(delay_s, signal_at_s - now_s)
+            elif spared and not any(map(processes.is_running, running)):
+                pass  # these have just exited, and may have been a daemon's workers
             elif not was_signalled and now_s < cleaned_up_at_s and self._lets_clean_up(command):
                 delay_s = min(delay_s, cleaned_up_at_s - now_s, self._deadline_s - now_s)
             elif not was_signalled:
                 self._note_unspared(command)
                 if exited_s is not None and not self._assignment.leaves_running:
                     self._report(WatchdogEvent.LEFT, _names(running))
-                self._send_stop_signal(command, command.unfinished(running) if may_cut else [])
+                self._send_stop_signal(command, found, command.unfinished(running) if may_cut else [])
                 was_signalled = True
+                passed_over = spared
+            else:  # a step under su(1) looks like a daemon until the leader of its session has exited
+                processes.signal_all(passed_over.intersection(running), self._assignment.stop_signal)
+                passed_over.difference_update(running)
             self._wait_for_end(command, delay_s)
 
-    def _send_stop_signal(self, command: RunningCommand, unfinished: list[int]) -> None:
+    def _send_stop_signal(
+        self, command: RunningCommand, found: _ProcessSearch, unfinished: list[int]
+    ) -> None:
         """Send the stop signal, and report if any `unfinished` process has not had it from the user."""
         names = _names(unfinished)  # before the signal ends them
-        if command.send_stop_signal(self._assignment.kill_grace_s).intersection(unfinished):
+        signalled = command.send_stop_signal(self._assignment.kill_grace_s, found.to_stop, found.spared)
+        if signalled.intersection(unfinished):
             self._report(WatchdogEvent.CUT, names)
 
     def _lets_clean_up(self, command: RunningCommand) -> bool:
@@ -429,24 +474,28 @@ class _CommandWatchdog:
 
         That holds even if the runner is dead: Python's `subprocess.run` kills its child just after Ctrl-C.
         """
-        if not self._may_delay_stop or boottime_s() >= self._deadline_s:
+        if self._must_stop_all or boottime_s() >= self._deadline_s:
             return False
         return command.may_be_cleaning_up(self._assignment.kill_grace_s)
 
-    def _kill(self, command: RunningCommand, running: list[int], search_s: float) -> None:
-        """Send SIGKILL until none of the command's processes are left, and report any that survive."""
+    def _kill(self, command: RunningCommand, found: _ProcessSearch) -> None:
+        """Send SIGKILL until only spared processes are left, and report any others that survive."""
         self._note_unspared(command)
         give_up_at_s = boottime_s() + KILL_TAKES_S
-        while running:
-            command.kill()
-            self._wait_for_end(command, max(EXIT_POLL_S, search_s))
+        while found.to_stop:
+            if found.spared:
+                processes.signal_all(found.to_stop, signal.SIGKILL)
+            else:
+                command.kill()
+            self._wait_for_end(command, max(EXIT_POLL_S, found.took_s))
             if self._is_done:
                 return
-            running, search_s = _find_processes(command)
-            if running and boottime_s() >= give_up_at_s:
-                self.survivors = running
-                self._report(WatchdogEvent.SURVIVORS, *running)
-                return
+            found = self._find_processes(command)
+            if found.to_stop and boottime_s() >= give_up_at_s:
+                self.survivors = found.to_stop
+                self._report(WatchdogEvent.SURVIVORS, *found.to_stop)
+                break
+        self._leave_daemons(command, found.spared)
 
     def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
         """Process orders for up to `limit_s`, returning early if the command's first process exits."""
@@ -522,14 +571,6 @@ class _CommandWatchdog:
             os.write(self._events, line.encode() + b"\n")
 
 
-def _find_processes(command: RunningCommand) -> tuple[list[int], float]:
-    """Return the command's running processes, and how long it took to find them."""
-    started_s = boottime_s()
-    command.reap_orphans()
-    running = command.running()
-    return running, boottime_s() - started_s
-
-
 def _names(pids: Sequence[int]) -> str:
     return processes.describe(pids[:_MAX_LISTED_PROCESSES])
 
@@ -553,8 +594,9 @@ def cannot_kill_message(pids: Iterable[int]) -> str:
 def unspared_message(names: str) -> str:
     """Return the message about processes that polity has stopped although the run has --leave-running."""
     return (
-        f"stopped processes that the command had started: {names}. --leave-running does not apply to a "
-        "command that was interrupted, killed or stopped. If one of them is a server, start it again"
+        f"stopped processes that the command had started: {names}. --leave-running spares only daemons if "
+        "the command is interrupted, and nothing if polity has to stop it. If one of them is a server, start "
+        "it again"
     )
 
 

@@ -35,8 +35,8 @@ class WatchdogLink:
     def prepare(self, spec: RunSpec, node: str, lock: RunLock) -> None:
         """Fork a watchdog for this run, unless one is already waiting. Raises OSError."""
         lock.is_on_terminal = foreground_group() is not None
-        if lock.is_on_terminal and lock.invocation is None:
-            lock.invocation = new_invocation(random_bytes(8).hex())
+        if lock.invocation is None:
+            lock.invocation = new_invocation(random_bytes(8).hex(), spec.command.leaves_running)
         assignment = assignment_of(spec, node, lock)
         if assignment != self._assignment or self._is_in_state(os.WEXITED | os.WSTOPPED):
             self.dismiss()
@@ -121,6 +121,7 @@ def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignmen
         stop_signal=spec.command.stop_signal,
         lock_name=lock.name,
         linger_s=spec.command.linger_s,
+        leaves_daemons=spec.command.leaves_daemons and not spec.is_service,
         leaves_running=spec.command.leaves_running,
         is_on_terminal=lock.is_on_terminal,
         invocation_id=lock.invocation.id if lock.invocation else "",

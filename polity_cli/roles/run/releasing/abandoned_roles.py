@@ -57,7 +57,6 @@ class AbandonedRoles:
 
     def __init__(self, settings: Settings, node: str, delay_s: float) -> None:
         self._state_location = settings.state_dir, settings.namespace, node
-        self._node = node
         self._delay_s = delay_s
         self._attempts: dict[RunRecord | None, _ReleaseAttempts] = {}
         """Keyed by the content of each abandoned run file."""
@@ -91,7 +90,7 @@ class AbandonedRoles:
 
     def _stop_survivors(self, record: RunRecord, earlier: frozenset[int]) -> frozenset[int]:
         """Return the processes that could not be stopped, and log them unless an `earlier` one remains."""
-        survivors = kill_survivors(record, self._node)
+        survivors = kill_survivors(record)
         if survivors and earlier.isdisjoint(survivors):
             logger.warning(
                 "the `polity run` of %s was killed, and these processes may belong to its command: %s. This "
@@ -140,7 +139,7 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
         record = lock.record()
         if record is None or (roles is not None and role not in roles):
             continue
-        if survivors := kill_survivors(record, session.node):
+        if survivors := kill_survivors(record):
             logger.debug("%s: not releasing, because a killed holder has left %s", role, describe(survivors))
             continue
         try:
@@ -168,7 +167,7 @@ def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
     record = lock.record()
     if record is None:
         return 0
-    if survivors := kill_survivors(record, session.node):
+    if survivors := kill_survivors(record):
         raise Busy(
             f"an earlier holder of {record.role} was killed, but processes that may belong to it are still "
             f"running on {session.node}: {describe(survivors)}",
@@ -208,7 +207,7 @@ def _halt(session: Session, lock: RunLock, record: RunRecord, deadline: Deadline
 def _may_have_processes(session: Session, record: RunRecord, deadline: Deadline) -> bool:
     """Return whether any process on this node may still be working under the record's role.
 
-    Processes from earlier terms, such as a server that --leave-running has spared, do not count if the killed
+    Processes from earlier terms, such as a spared daemon, do not count if the killed
     run had recorded a lease. It did that only after it had waited for all earlier commands
     (`run/handover.py`).
     """

@@ -131,7 +131,7 @@ class Releaser:
         work = "has stopped" if released else "may still be running, here or on another node"
         logger.debug("%s: releasing term %d: %s; the work %s", held.spec.role, held.tenure.term, reason, work)
         try:
-            if released and held.lock.is_on_terminal:
+            if released and held.lock.invocation:
                 held.lock.note_idle()  # if this process dies now, those left running must not keep the role
             with self._frontend.releasing_role(held) as stop:
                 self._progress.was_released = held.release(

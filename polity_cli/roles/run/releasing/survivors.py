@@ -1,13 +1,14 @@
-"""Finds and kills the processes that a run on a terminal leaves if it is killed together with its watchdog.
+"""Finds and kills the processes that a run leaves if it is killed together with its watchdog.
 
-The kernel then kills only the command's first process, because the group belongs to the caller.
+The kernel then kills only the command's process group, which a step under timeout(1) has left. On a terminal
+it kills only the first process, because the group belongs to the caller.
 
-A process provably belongs to the run if it has the run's random ID in its environment *and* is in the session
-of its terminal, or if it descends from such a process. The ID alone is no proof, because at(1) copies the
-environment into jobs that the watchdog would never have stopped. Daemons have a session of their own, so they
-cannot be told from such jobs, and are only listed. So are the session's processes that this user cannot
-inspect, if they started after the command. While any process is listed, this node neither releases the role
-nor runs the command again.
+A process provably belongs to the run if it has the run's random ID in its environment *and* is in the run's
+session, or if it descends from such a process. The ID alone is no proof, because at(1) copies the environment
+into jobs that the watchdog would never have stopped. Daemons and steps under su(1) have a session of their
+own, so they cannot be told from such jobs, and are only listed, unless the run has --leave-running. So are
+the session's processes that this user cannot inspect, if they started after the command. While any process is
+listed, this node neither releases the role nor runs the command again.
 
 This user may be unable to kill a step under sudo(8), but sudo relays SIGTERM to it. sudo also copies the
 step's output, so suspending it would freeze the step. The scripts that called it are suspended until it has
@@ -19,6 +20,7 @@ import os
 import signal
 from contextlib import suppress
 
+from polity_cli.roles.run.process.daemons import without_daemons
 from polity_cli.roles.run.run_locks import RunInvocation, RunRecord
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline, boot_id, boottime_s, sleep
@@ -37,26 +39,24 @@ A second SIGTERM could abort a step's clean-up, and nothing else leads to a step
 """
 
 
-def new_invocation(random_id: str) -> RunInvocation:
+def new_invocation(random_id: str, spares_daemons: bool = False) -> RunInvocation:
     """Return the marks by which the processes of a command that has yet to start can be found."""
     tick = int(boottime_s() * os.sysconf("SC_CLK_TCK"))
-    return RunInvocation(random_id, os.getsid(0), tick, _pid_scope())
+    return RunInvocation(random_id, os.getsid(0), tick, _pid_scope(), spares_daemons)
 
 
-def kill_survivors(record: RunRecord, node: str) -> list[int]:
+def kill_survivors(record: RunRecord) -> list[int]:
     """Kill the provable survivors of the run whose unlocked file has this record.
 
     Returns the processes that may still belong to it, as far as this user can find them.
     """
-    if not record.is_on_terminal or record.is_idle:  # what an idle run has left was spared on purpose
-        return []
     invocation = record.invocation
-    if invocation is None:
-        return _others(f"POLITY_ROLE={record.role}", f"POLITY_NODE={node}", f"POLITY_TERM={record.term}")
+    if invocation is None or record.is_idle:  # what an idle run has left was spared on purpose
+        return []
     deadline = Deadline(_KILL_FOR_S)
     killed: set[int] = set()
     while True:
-        suspects = _others(f"{INVOCATION_VARIABLE}={invocation.id}")
+        suspects = _marked(invocation)
         proven = _provable(suspects, invocation)
         spared = _stop_privileged_steps(record.role, invocation, proven)
         targets = proven - spared
@@ -108,7 +108,7 @@ def _provable(suspects: list[int], invocation: RunInvocation) -> set[int]:
 
 
 def _uninspectable(invocation: RunInvocation) -> set[int]:
-    """Return the processes in the terminal's session that may have the run's ID without showing it."""
+    """Return the processes in the run's session that may have the run's ID without showing it."""
 
     def is_new(pid: int) -> bool:
         tick = start_tick_of(pid)
@@ -135,6 +135,8 @@ def _pid_scope() -> str:
     return hashlib.sha256(f"{boot_id()} {namespace}".encode()).hexdigest()[:8]
 
 
-def _others(*entries: str) -> list[int]:
-    """Return the processes with these variables, except our own: a command may start its own successor."""
-    return sorted(set(processes.of_environment(*entries)).difference(processes.family(proxy.started_pid)))
+def _marked(invocation: RunInvocation) -> list[int]:
+    """Return the processes with the run's ID, except our own: a command may start its own successor."""
+    marked = processes.of_environment(f"{INVOCATION_VARIABLE}={invocation.id}")
+    others = sorted(set(marked).difference(processes.family(proxy.started_pid)))
+    return without_daemons(others, [invocation.session]) if invocation.spares_daemons else others

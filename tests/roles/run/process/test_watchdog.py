@@ -137,7 +137,7 @@ def test_each_signal_is_sent_on_time(monkeypatch, order, wakes_s, expected) -> N
                 ours.sendall(f"{order}\n".encode())
         return []
 
-    def send_stop_signal(_: float) -> set[int]:
+    def send_stop_signal(*_: object) -> set[int]:
         sent.setdefault("TERM", now_s)
         return {77}
 
