@@ -68,6 +68,14 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
     )
 
 
+def token_receiver(addr: str) -> str:
+    """Return the `serf_user` of the process that last got the token at `addr`, or "" if that is unknown."""
+    uid = _last_users.get(addr)
+    if uid is None or (uid != 0 and _is_unmapped_uid(uid)):
+        return ""
+    return account_name(uid) or ("" if uid in _DYNAMIC_USERS else str(uid))  # a dynamic ID may change
+
+
 def _may_be_serf(uid: int, addr: str) -> bool:
     if uid == _last_users.get(addr) or _is_system_uid(uid) or _is_unmapped_uid(uid) or _is_user(uid, "serf"):
         return True

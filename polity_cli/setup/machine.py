@@ -11,7 +11,7 @@ from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.local import entered_record, node_name
 from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.file import read_config
-from polity_cli.core.config.settings import Settings, load
+from polity_cli.core.config.settings import Settings, is_protected, load
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.doctor.exposure import UNREAD_TOKEN_HINT
 from polity_cli.doctor.node import has_handler, own_ledger
@@ -155,7 +155,9 @@ def inspect_machine(
     path = paths.config if os.path.exists(paths.config) else os.devnull
     toml_keys = read_config(path).values.keys()
     access = access or SerfAccess()
-    settings = access.complete(load(config=path, environ={}), has_address="rpc_addr" in toml_keys)
+    settings = load(config=path, environ={})
+    is_bound = "rpc_addr" in toml_keys or (is_protected() and bool(settings.rpc_auth))  # to its token's Serf
+    settings = access.complete(settings, has_address=is_bound)
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
     if settings.rpc_auth or config.text("rpc_auth"):

@@ -23,7 +23,7 @@ from polity_cli.agent.install.command import (
 from polity_cli.agent.install.cron_daemon import is_cron_running
 from polity_cli.agent.install.crontab import CronUnavailable, write_crontab
 from polity_cli.agent.install.existing import Installation, find_installation, other_setup
-from polity_cli.agent.install.plan import InstallPlan, plan_installation, wanted_command
+from polity_cli.agent.install.plan import InstallPlan, plan_installation, wanted_command, with_serf_user
 from polity_cli.agent.install.saved_settings import apply_change, cannot_save
 from polity_cli.agent.restart import record_installation, record_state_dir
 from polity_cli.agent.stop import identify_agent, stop_agent
@@ -41,6 +41,7 @@ from polity_cli.core.transport.served_serf import own_member
 from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
 from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
+from polity_cli.serf.listener import token_receiver
 from polity_cli.serf.process import bound_host
 from polity_cli.system import locks
 from polity_cli.system.programs import own_program, which
@@ -65,7 +66,8 @@ def install(options: Options, report: Report) -> list[PolityError]:
         running = identify_agent(old)
         _check_replaceable(running, installed)
         plan = plan_installation(request, wanted, installed, running)
-        serf_status, warnings = _ask_serf(plan.settings, old if running else None)
+        serf_status, serf_user, warnings = _ask_serf(plan.settings, old if running else None)
+        plan = with_serf_user(plan, installed, serf_user)
         words = [*own_program(), "agent", *arguments_of(plan.options), "--detach"]
         new_crontab = installed.crontab.with_agent(installed.entries, words)
 
@@ -180,8 +182,11 @@ def _check_replaceable(running: RunningAgent | None, installed: Installation) ->
         )
 
 
-def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, list[PolityError]]:
-    """Return a line about Serf, and any warning. Raises SerfError if the settings are evidently wrong."""
+def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, str, list[PolityError]]:
+    """Return a line about Serf, its user if it has accepted a token, and any warning.
+
+    Raises SerfError if the settings are evidently wrong.
+    """
     try:
         with connect_to_serf(settings) as serf:
             me = own_member(serf, node_name(serf))
@@ -197,7 +202,7 @@ def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, list[Polit
                     hint="check --rpc-addr and SERF_RPC_ADDR",
                 ) from None
         hint = "the agent keeps trying. If the address is wrong, repeat this command with --rpc-addr"
-        return f"Serf does not answer: {error}; {hint}", []
+        return f"Serf does not answer: {error}; {hint}", "", []
 
     warnings: list[PolityError] = []
     hosts = filter(None, (me.addr, bound_host(settings.rpc_addr, me.port)))
@@ -210,7 +215,7 @@ def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, list[Polit
                 "every node, and restart all Serf agents together",
             )
         )
-    return f"Serf answers at {settings.rpc_addr} as {me.name}", warnings
+    return f"Serf answers at {settings.rpc_addr} as {me.name}", token_receiver(settings.rpc_addr), warnings
 
 
 def _save(plan: InstallPlan, report: Report) -> bool:

@@ -2,6 +2,7 @@
 
 import os
 import pwd
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.agent.install.command import (
@@ -32,6 +33,8 @@ class InstallPlan(NamedTuple):
     change: SettingsChange
     unsaved: Options
     """What the user's own cron entries need as options, because other agents share the file."""
+    is_only_serf: bool
+    """Whether all agents that read the file use the same Serf agent."""
 
 
 def wanted_command(request: AgentCommand, installed: Installation) -> AgentCommand:
@@ -84,7 +87,19 @@ def plan_installation(
     change = plan_change(in_cron, values)
     if is_token_new:
         change = change._replace(token_file=token_file, token=settings.rpc_auth or "")
-    return InstallPlan(settings, _options(wanted, settings, in_cron, change, token_file), change, unsaved)
+    options = _options(wanted, settings, in_cron, change, token_file)
+    return InstallPlan(settings, options, change, unsaved, is_same_serf)
+
+
+def with_serf_user(plan: InstallPlan, installed: Installation, user: str) -> InstallPlan:
+    """Let the plan save `user` as `rpc_user`, unless that is set already or cannot be saved."""
+    in_cron = installed.in_cron
+    if not user or not plan.is_only_serf or plan.settings.rpc_user or in_cron.explicit("rpc_user"):
+        return plan
+    with suppress(BadConfiguration):
+        values = plan_change(in_cron, plan.change.values | {"rpc_user": user}).values
+        return plan._replace(change=plan.change._replace(values=values))
+    return plan
 
 
 def _options(

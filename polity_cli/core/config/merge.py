@@ -4,7 +4,7 @@ Root can create the system's file at any time, and the Debian package does, so t
 settings. Tables are replaced whole, because their keys depend on each other.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
 from polity_cli.core.config.file import read_config
@@ -25,11 +25,15 @@ class MergedConfig(NamedTuple):
     sources: dict[str, str]
 
 
-def merge_files(paths: Iterable[str]) -> MergedConfig:
-    """Read the files that `config_paths` has selected. Raises BadConfiguration."""
+def merge_files(paths: Iterable[str], ignored: Collection[tuple[str, str]] = ()) -> MergedConfig:
+    """Read the files that `config_paths` has selected. Raises BadConfiguration.
+
+    `ignored` has the path and the key of each setting to leave out.
+    """
     merged = MergedConfig({}, {}, {})
     for path in paths:
         values, tables = read_config(path)
+        values = {key: value for key, value in values.items() if (path, key) not in ignored}
         for key in merged.values.keys() & NODE_KEYS:
             values.pop(key, None)
         own_roles = tables.pop("roles", {})

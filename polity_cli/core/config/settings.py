@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.config.direct import DirectSettings, direct_settings
@@ -25,6 +26,7 @@ from polity_cli.core.config.watch import WatchSettings, watch_settings
 from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.system.host_port import split_port
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_LOG_LEVEL = "info"
@@ -135,12 +137,15 @@ def load(
                 check(from_file[key])
             except BadInput as error:
                 raise setting_error(sources[key], key, str(error), error.hint) from None
+    address = rpc_addr or variable(environ, "SERF_RPC_ADDR") or from_file.get("rpc_addr") or DEFAULT_RPC_ADDR
+    address = address.strip()
+    if is_protected() and os.devnull not in paths:
+        from_file, tables, sources = merged = _with_created_token(merged, paths, address)
     values = {
         key: options.get(key) or variable(environ, name) or from_file.get(key)
         for key, name in VARIABLES.items()
     }
-    address = (values["rpc_addr"] or DEFAULT_RPC_ADDR).strip()
-    token_file = expanded(values["rpc_auth_file"] or "") or _default_token_file(address, paths)
+    token_file = expanded(values["rpc_auth_file"] or "") or None
     http = http_settings(tables["http"], sources["http"]) if "http" in tables else None
     return Settings(
         rpc_addr=address,
@@ -248,13 +253,36 @@ def _log_level(name: str, path: str) -> str:
     return name.lower()
 
 
-def _default_token_file(rpc_addr: str, config_files: tuple[str, ...]) -> str | None:
-    """Return the token file of a protected node, so that a replaced or second configuration file works too.
+def is_protected() -> bool:
+    """Return whether polity has created the token of this machine's Serf. A leftover file is not enough."""
+    return all(map(os.path.exists, _PROTECTION_FILES))
 
-    A Serf agent without a token rejects every token, so a leftover token file alone is not enough.
+
+def _with_created_token(merged: MergedConfig, paths: tuple[str, ...], rpc_addr: str) -> MergedConfig:
+    """Return the configuration with polity's own token if it belongs to the Serf agent at `rpc_addr`.
+
+    That agent is the one in the file beside the token, whichever files are read. Any other agent would
+    reject the token, so it gets only a token that the user has named.
     """
-    is_local_serf = rpc_addr in (DEFAULT_RPC_ADDR, "localhost:7373") and os.devnull not in config_files
-    return _PROTECTION_FILES[0] if is_local_serf and all(map(os.path.exists, _PROTECTION_FILES)) else None
+    token_file = _PROTECTION_FILES[0]
+    system_file = os.path.join(os.path.dirname(token_file), "polity.toml")
+    system = merged
+    if system_file not in paths:
+        with suppress(BadConfiguration):
+            system = merge_files([system_file])
+    has_address = system.sources.get("rpc_addr") == system_file
+    if _serf_at(rpc_addr) == _serf_at(system.values["rpc_addr"] if has_address else DEFAULT_RPC_ADDR):
+        return merged._replace(values={"rpc_auth_file": token_file} | merged.values)
+    is_operators = system.values.get("rpc_auth_file", token_file) != token_file
+    ignored = [] if is_operators else [(system_file, "rpc_auth_file"), (system_file, "rpc_user")]
+    return merge_files(paths, ignored)
+
+
+def _serf_at(rpc_addr: str) -> tuple[str, str]:
+    """Return a host and a port that are the same for all of an agent's usual local addresses."""
+    host, port = split_port(rpc_addr.strip().lower())
+    default_host, default_port = split_port(DEFAULT_RPC_ADDR)
+    return default_host if host in ("localhost", "0.0.0.0", "::") else host, port or default_port
 
 
 def _read_token(

@@ -82,8 +82,8 @@ TABLES = {
         {
             "rpc_addr": "The RPC address of this node's Serf agent.",
             "rpc_auth_file": (
-                "A file that contains Serf's `rpc_auth` token. For Serf's default address, polity finds the "
-                "file of `polity init` or `polity join` by itself."
+                "A file that contains Serf's `rpc_auth` token. polity finds the token of `polity init` or "
+                "`polity join` by itself, and sends it only to the Serf agent in `/etc/polity/polity.toml`."
             ),
             "rpc_user": (
                 "The user that Serf runs as. polity checks this before it [sends the "

@@ -90,6 +90,7 @@ def test_cron_restarts_the_agent_with_the_settings_of_the_shell(site):
     assert crontab(host) == f"{own}@reboot {entry}\n* * * * * {entry}\n"
     (token_file,) = host.do(f"grep -rlF {TOKEN} {HOME}/.config /var/spool/cron").split()
     assert host.do(f"stat -c %a {token_file}") == "600\n"
+    assert 'rpc_user = "ops"' in host.read(f"{HOME}/.config/polity/polity.toml")
 
     before = agents(host)
     for shell in SHELL, "":

@@ -165,6 +165,12 @@ def test_only_root_and_the_group_can_use_a_new_node(site_of):
     assert (again["files"], again["commands"]) == ([], [])
     assert host.do("polity protect") == "db1 is protected.\n"
 
+    host.do("systemd-run -u other serf agent -node=other -bind=127.0.0.1:8946 -rpc-addr=127.0.0.1:8373")
+    members = "polity members --rpc-addr 127.0.0.1:8373"
+    wait_for(lambda: "other" in host.run(members).stdout, 60, "the second Serf")
+    assert "correct rpc_addr" in refusal(host, "polity init --rpc-addr 127.0.0.1:8373", 8)
+    host.do("systemctl stop other; polity members --rpc-addr localhost:7373")
+
     # Configuration management replaces the whole file.
     host.install("/etc/polity/polity.toml", 'log_level = "debug"\n')
     host.do("systemctl restart polity; polity elect b --wait")
