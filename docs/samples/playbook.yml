@@ -210,7 +210,7 @@
         adopts: "{{ inventory_hostname in adopters and (adopters | length == 1 or inventory_hostname == polity_adopt_on) }}"
         runs_here: "{{ adopts | bool or plan.holds }}"
 
-    # Otherwise another host could win the role and start without the data, or get an untested health check.
+    # polity refuses to start a second copy on another host, and only the holder can test a new health check.
     - name: Add each service where it is running
       ansible.builtin.command:
         argv: "{{ ['polity', 'service', 'add'] + options + item }}"
@@ -234,22 +234,42 @@
       check_mode: false
       register: service
       changed_when: service.rc == 0 and (service.stdout | from_json).has_changes
+      failed_when: service.rc not in [0, 2]
+
+    # A new host is refused until one of the others has the same definition.
+    - name: Retry the refused services
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'service', 'add'] + options + item.item }}"
+      loop: "{{ service.results | default([]) | selectattr('rc', 'defined') | selectattr('rc') }}"
+      loop_control: { label: "{{ item.item }}" }
+      check_mode: false
 
     - name: Add the jobs
       ansible.builtin.command:
         argv: "{{ ['polity', 'job', 'add'] + options + item }}"
       loop: "{{ polity_jobs | default([], true) }}"
+      throttle: 1 # so that polity can compare the hosts' time zones
       check_mode: false
       register: job
       changed_when: job.rc == 0 and (job.stdout | from_json).has_changes
-      no_log: true # the values of --env; on a failure, the next task shows the message
+      no_log: true # the values of --env; on a failure, a later task shows the message
+      failed_when: false
+
+    - name: Retry the refused jobs
+      ansible.builtin.command:
+        argv: "{{ ['polity', 'job', 'add'] + options + item.item }}"
+      loop: "{{ job.results | default([]) | selectattr('rc') }}"
+      check_mode: false
+      register: retried
+      changed_when: retried.rc == 0
+      no_log: true
       failed_when: false
 
     - name: Report a job that was not added
       ansible.builtin.fail:
         msg: "{{ failures | map(attribute='stderr', default='polity did not start') | join(' ') }}"
       vars:
-        failures: "{{ job.results | default([]) | rejectattr('rc', 'eq', 0) }}"
+        failures: "{{ retried.results | default([]) | rejectattr('rc', 'eq', 0) }}"
       when: failures | length > 0
 
     # Ansible has no diff for a command.

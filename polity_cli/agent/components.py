@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, FeatureContext
 from polity_cli.agent.jobs import job_reports, output_topics
+from polity_cli.agent.units import UNIT_TOPICS
 from polity_cli.core.client.connect import destination
 from polity_cli.core.config.http import HttpSettings
 from polity_cli.core.config.settings import Settings
@@ -30,6 +31,7 @@ from polity_cli.roles.run.releasing.abandoned_roles import keep_releasing
 from polity_cli.serf.connection import format_address
 from polity_cli.serf.types import Event
 from polity_cli.services.shutdown.coordinator import ShutdownCoordinator
+from polity_cli.services.units.dropins.guards import guarded_units
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
@@ -130,6 +132,7 @@ class Components:
             self._context.load_settings,
             added,
             serf_setup.needs_token,
+            guarded_units,
         )
         return start_thread("inspector", inspector.run, self._context.stopping)
 
@@ -153,7 +156,9 @@ class Components:
 
     def topics(self) -> MutableMapping[str, Topic]:
         job_output = output_topics(self._settings)
-        return ChainMap(self._notify_topics, self._report_store.topics, self._node_topics, job_output)
+        return ChainMap(
+            self._notify_topics, self._report_store.topics, self._node_topics, job_output, UNIT_TOPICS
+        )
 
     def run_files(self, node: str) -> RunFileService:
         return RunFileService(self._settings.state_dir, self._settings.namespace, node)

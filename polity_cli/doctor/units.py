@@ -8,6 +8,7 @@ from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
 from polity_cli.services.units.dropins import inspection, neighbours
 from polity_cli.services.units.dropins.dangers import dangers_of
+from polity_cli.services.units.dropins.guards import guarded_units
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.services.units.setup import removed_standby
 from polity_cli.services.units.setup.supervisor_state import state_of
@@ -35,15 +36,16 @@ def check_units() -> Iterator[Finding]:
             ]
         yield from problems or [Finding("units", OK, f"{text} may run only while this node holds its role")]
     for guards in removed_standby.all_guards():
-        role = guards.definition.role
-        repeat = f"polity service remove {shell_word(role)}"
-        yield Finding("units", OK, f"the units of the removed service {role} cannot start until `{repeat}`")
+        repeat = f"polity service remove {shell_word(removed_standby.name_of(guards.definition))}"
+        units = ", ".join(guards.definition.units)
+        yield Finding("units", OK, f"{units} cannot start after a removal, until `{repeat}`")
 
 
 def _problems_of_resources(service: ManagedService) -> Iterator[Finding]:
     definition = service.definition()
     states = inspection.look(definition.units)
     problems = list(inspection.inspect(service, definition, states))
+    problems += [each.problem for each in neighbours.guarded_requirements(states, guarded_units())]
     for problem in problems:
         yield Finding(
             "units", FAIL if problem.effect == Effect.UNGUARDED else WARN, problem.text, problem.hint

@@ -13,7 +13,6 @@ from polity_cli.core.consensus.shell import shell_line
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
 from polity_cli.services.jobs.program import PATH
-from polity_cli.services.units.dropins.layout import FALLBACK_UNIT_FOLDER
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system import systemd
@@ -85,6 +84,8 @@ def missing_drop_in(machine: LocalMachine, changes: SetupChanges) -> dict[str, s
     # The Debian package takes a drop-in in /etc for the operator's own setup, and would let Serf start even
     # after its configuration and key have been removed.
     is_writable = os.access("/usr/local", os.W_OK)
-    path = f"{systemd.unit_folder(FALLBACK_UNIT_FOLDER) if is_writable else systemd.FOLDER}/{_DROP_IN}"
+    path = (
+        f"{systemd.unit_folder(systemd.FALLBACK_UNIT_FOLDER) if is_writable else systemd.FOLDER}/{_DROP_IN}"
+    )
     text = f"{_DROP_IN_HEADER}[Service]\nEnvironmentFile=-{variables.replace('%', '%%')}\n"
     return {} if read(path) == text else {path: text}

@@ -19,6 +19,7 @@ _PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart",
 _TIMEOUT_S = 120
 """The timeout for a command. It is longer than systemd itself waits for a unit to stop."""
 FOLDER = "/etc/systemd/system"
+FALLBACK_UNIT_FOLDER = "/usr/local/lib/systemd/system"
 _COMMAND = re.compile(r"argv\[\]=(.*?) ; ignore_errors=(\w+) ; .*? ; code=(\S+) ; status=(\d+)", re.DOTALL)
 _TIME_UNITS = {
     "us": 1e-6,
@@ -165,11 +166,13 @@ def find_unit(name: str) -> Unit | None:
     return None
 
 
-def show(names: Sequence[str], properties: Collection[str]) -> list[State]:
+def show(names: Sequence[str], properties: Collection[str], timeout_s: float = _TIMEOUT_S) -> list[State]:
     """Return these properties of each unit, with "" for those that a unit lacks. Raises Unfit."""
     if not names:
         return []
-    output = systemctl("show", f"--property=Id,{','.join(properties)}", "--", *names)
+    output = run(
+        "systemctl", "show", f"--property=Id,{','.join(properties)}", "--", *names, timeout_s=timeout_s
+    )
     output = _COMMAND.sub(lambda match: match[0].replace("\n", " "), output)
     return [_parse_state(block, properties) for block in output.split("\n\n")]
 

@@ -101,7 +101,7 @@ def paper_node(root: Path):
         patch.setenv("PATH", os.environ["PATH"])  # `job add` changes it
         patch.setattr(systemd, "FOLDER", str(node.folder))
         patch.setattr(managed_service, "FOLDER", str(node.folder))
-        patch.setattr(layout, "FALLBACK_UNIT_FOLDER", str(root / "lasting"))
+        patch.setattr(systemd, "FALLBACK_UNIT_FOLDER", str(root / "lasting"))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)
         patch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")

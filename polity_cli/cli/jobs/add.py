@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
-from polity_cli.cli.services.add import preview
+from polity_cli.cli.services.add import preview, refuse_unless_dry_run
 from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.settings import Settings, environment_warnings
 from polity_cli.core.consensus.shell import shell_line
@@ -17,7 +17,7 @@ from polity_cli.roles.run.slots.cron import current_datetime
 from polity_cli.services.jobs import admission, install
 from polity_cli.services.jobs.crontab import crontab_line, replaceable_file
 from polity_cli.services.jobs.definition import JobDefinition
-from polity_cli.services.jobs.effects import describe_job_on_other_nodes, rescheduling
+from polity_cli.services.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
 from polity_cli.services.jobs.on_calendar import on_calendar
 from polity_cli.services.jobs.program import account_of
 from polity_cli.services.jobs.unit_files import JobUnits
@@ -52,6 +52,8 @@ def _add(
     now = current_datetime(UTC)
     units = JobUnits.of(job.role)
     old = units.definition()
+    if old is None and others:  # a change goes node by node, so only a new node has to match
+        refuse_unless_dry_run(mismatch_error(job, others, now), _warn, dry_run=dry_run)
     if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     times = rescheduling(old, job.schedule, now)

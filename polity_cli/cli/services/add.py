@@ -2,7 +2,7 @@
 
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from typing import Any
 
@@ -28,7 +28,7 @@ from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
-from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
+from polity_cli.errors import BadInput, NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.roles.run.spec import RunSpec
 from polity_cli.services.units import pending_change
 from polity_cli.services.units.definition import Definition
@@ -42,6 +42,7 @@ from polity_cli.services.units.setup import (
     admission,
     agent_holder,
     disk_fence,
+    existing_service,
     failed_adoption,
     health_precheck,
     install,
@@ -123,18 +124,19 @@ def add(
     \b
       polity service add srv-data.mount postgresql@15-main --fence disk
 
-    polity refuses a definition that could run twice or lose data, such as one that omits a disk. If the
-    service already has that danger on some node, the command succeeds, and `polity status` reports it.
+    polity refuses to start a unit that is active on another node without polity, and to join an existing
+    service with other resources or another fence; --dry-run only warns of these. It also refuses a definition
+    that could run twice or lose data, such as one that omits a disk, unless the service already has that
+    danger on some node.
 
     polity writes a drop-in for each UNIT, and enables the supervisor polity-service@NAME, which starts the
     units when this node holds their role. On other nodes, starting a UNIT has no effect. A unit's sockets
     move with it, as do units that have both BindsTo= and After= on it.
 
-    If the units are already running, add the service on that node first. They keep running unless the role is
-    paused or in use elsewhere, this node is drained, or a unit runs without one listed before it. The command
-    succeeds when the service has been up for 5 seconds, or when this node is a standby. It is not an error if
-    the service is still starting after --timeout. If the service fails while this command waits, the adopted
-    units are left running unmanaged; do not add them on another node then.
+    Units that are already running keep running, unless the role is paused or in use elsewhere, this node is
+    drained, or a unit runs without one listed before it. The command succeeds when the service has been up
+    for 5 seconds, or when this node is a standby. It is not an error if the service is still starting after
+    --timeout. If the service fails while this command waits, the adopted units are left running unmanaged.
 
     To change a service, run `add` again with all of its options. Health checks, timeouts, the lease and
     virtual IPs change without a restart; use --dry-run to see whether a change needs one. Change --health-cmd
@@ -175,11 +177,11 @@ def _add_service(
         dangers = list(dangers_of(definition, states, command.options))
         _warn(definition, states, command.options)
         for warning in environment_warnings(invocation.settings, "the service"):
-            terminal.say(f"warning: {warning}")
+            _say_warning(warning)
         session = _checked_session(
             invocation,
             service,
-            definition,
+            command,
             dangers,
             is_new_default_role=is_new_default_role,
             is_optional=dry_run,
@@ -192,13 +194,16 @@ def _add_service(
         )
         if session is not None and not dry_run and health_precheck.is_due(service, command, plan):
             for warning in health_precheck.run(session, service, spec, definition, plan):
-                terminal.say(f"warning: {warning}")
+                _say_warning(warning)
         if session is not None and not dry_run and plan.way is ApplyMethod.ADOPT:
             agent_holder.check_not_held_by_agent(session, spec.role, Deadline(invocation.options.timeout))
         if session is not None and not dry_run:  # an adoption may have begun during the checks
             _await_other_adoptions(session, service, definition, invocation.options.timeout)
         changes = layout.plan(service, layout.wanted_files(service, command.command))
         changes, why_guarded = removed_standby.plan_drop(session, service, command, dropped, changes)
+        lacking = removed_standby.check_requirements(states, changes, dropped, why_guarded, holds=plan.holds)
+        if plan.way is ApplyMethod.KEEP and changes.deleted and not plan.holds:
+            plan = plan._replace(way=ApplyMethod.RELOAD)  # its next inspection would come after our result
         invocation.close()
         data = {
             **facts_of(definition),
@@ -221,7 +226,11 @@ def _add_service(
         timeout_s = invocation.options.timeout
         watcher = OutcomeWatcher(service, definition, session.node, timeout_s, invocation.interruption)
         change = _install(service, command, definition, changes, plan)
-    outcome, text = _await_result(watcher, service, change)
+    if lacking:
+        outcome = AddOutcome.STANDING_BY
+        text = f"{session.node} has changed {spec.role}, but cannot take over without {', '.join(lacking)}"
+    else:
+        outcome, text = _await_result(watcher, service, change)
     may_conflict = is_new_default_role or role_conflicts.has_new_disk_or_address(definition, known_resources)
     if outcome is not AddOutcome.STANDING_BY and may_conflict:
         invocation.restart_clock()
@@ -283,7 +292,7 @@ def _announce_undo(warning: str) -> None:
     """
     for number in STOP_SIGNALS:
         signal.signal(number, signal.SIG_IGN)
-    terminal.say(f"warning: {warning}")
+    _say_warning(warning)
 
 
 def _install(
@@ -319,31 +328,37 @@ def _install(
 def _warn(definition: Definition, states: dict[str, State], options: list[str]) -> None:
     for state in states.values():
         for caveat in inspection.caveats(definition, state):
-            terminal.say(f"warning: {caveat}")
+            _say_warning(caveat)
     for warning in starters.warnings(definition):
-        terminal.say(f"warning: {warning}")
+        _say_warning(warning)
     what_stays = neighbours.advice_on_unmanaged_neighbours(definition, states, options)
     upgrades = [(risk.text, risk.hint) for risk in upgrade_risks(states)]
     for problem, hint in (*what_stays, *upgrades):
-        terminal.say(f"warning: {problem}")
+        _say_warning(problem)
         terminal.say(f"  {hint}")
 
 
 def _checked_session(
     invocation: Invocation,
     service: ManagedService,
-    definition: Definition,
+    command: SupervisorCommand,
     dangers: Sequence[Danger],
     *,
     is_new_default_role: bool,
     is_optional: bool,
 ) -> Session | None:
     """Check the definition against the other nodes. Returns None if a dry run cannot reach them."""
+    definition = command.definition(default_role="")
     try:
         session = invocation.connect()
         timeout_s = invocation.options.timeout
         if not is_optional:
             _await_other_adoptions(session, service, definition, timeout_s)
+        for refusal in (
+            existing_service.mismatch_error(session, service, command),
+            existing_service.unmanaged_copy_error(session, service, command, _say_warning),
+        ):
+            refuse_unless_dry_run(refusal, _say_warning, dry_run=is_optional)
         warnings = admission.check_cluster(session, service, definition, invocation.interruption, timeout_s)
         if is_new_default_role:
             role_conflicts.check_default_role(session, definition, Deadline(timeout_s))
@@ -354,11 +369,27 @@ def _checked_session(
         session = None
         warnings = [f"could not check the other nodes: {error}"]
     for warning in warnings:
-        terminal.say(f"warning: {warning}")
+        _say_warning(warning)
     for danger in dangers:
-        terminal.say(f"warning: {danger.text}")
+        _say_warning(danger.text)
         terminal.say(f"  {danger.hint}")
     return session
+
+
+def _say_warning(text: str) -> None:
+    terminal.say(f"warning: {text}")
+
+
+def refuse_unless_dry_run(refusal: BadInput | None, warn: Callable[[str], object], *, dry_run: bool) -> None:
+    """Raise a refusal that the same command on another node can lift. A dry run only warns of it.
+
+    A playbook makes its dry runs on all nodes before it changes any.
+    """
+    if refusal is None:
+        return
+    if not dry_run:
+        raise refusal
+    warn(f"without --dry-run, this command would be refused: {refusal}; {refusal.hint}")
 
 
 def _describe_effects(

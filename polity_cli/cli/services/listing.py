@@ -23,6 +23,7 @@ from polity_cli.monitoring.view.progress import progress_of_report
 from polity_cli.monitoring.view.standbys import why_unfit
 from polity_cli.roles.run.waiting.spread import is_preferred_node
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.services.units.dropins.guards import guarded_units
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import Deadline
 
@@ -49,8 +50,8 @@ def list_services(options: Options) -> int:
     """List the services on each node, with their role, lease, fence, resources and current state.
 
     Each node reports its own services, so this works without a quorum. Services that use `polity run` or the
-    Python library are listed while their processes are running. Nodes that send no report are listed at the
-    end.
+    Python library are listed while their processes are running. The end shows the removed units that cannot
+    start on a node, and the nodes that send no report.
     """
     with open_invocation("service list", options) as invocation:
         session = invocation.connect()
@@ -64,10 +65,19 @@ def list_services(options: Options) -> int:
         lines = (
             columns([_HEADINGS, *rows]) if rows else ["No services found; add one with `polity service add`"]
         )
+        guarded = {node: list(report.guarded_units) for node, report in reports.items()}
+        guarded[session.node] = guarded_units()
+        guards = [{"node": node, "units": units} for node, units in sorted(guarded.items()) if units]
+        lines += [_guard_line(node, units) for node, units in sorted(guarded.items()) if units]
         if silent:
             lines.append(printable(f"No report from {', '.join(silent)}, so services there may be missing"))
-        data = {"services": [_data(entry) for entry in entries], "silent": silent}
+        data = {"services": [_data(entry) for entry in entries], "guarded": guards, "silent": silent}
         return invocation.report(Answer(data, "\n".join(lines)))
+
+
+def _guard_line(node: str, units: list[str]) -> str:
+    hint = "`polity service remove UNIT` there frees a unit"
+    return printable(f"On {node}, {', '.join(units)} cannot start after a removal; {hint}")
 
 
 def _entries(reports: Mapping[str, NodeReport], own_node: str) -> list[_ListedService]:

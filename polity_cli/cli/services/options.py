@@ -95,7 +95,7 @@ def with_service_definition(function: Function) -> Function:
             "--local",
             metavar="NAME",
             multiple=True,
-            help="Confirm that this mount, volume or unit affects only its own node, so that it may be "
+            help="Confirm that this unit, mount point or volume affects only its own node, so that it may be "
             "active on several. May be repeated.",
         ),
         click.option(

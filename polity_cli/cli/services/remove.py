@@ -21,7 +21,7 @@ from polity_cli.services.units.dropins import inspection, layout
 from polity_cli.services.units.resources import starters
 from polity_cli.services.units.resources.kinds.interface import related
 from polity_cli.services.units.setup import disk_fence, removed_standby, uninstall
-from polity_cli.services.units.setup.removed_standby import OtherNodes, ask_other_nodes
+from polity_cli.services.units.setup.removed_standby import ask_other_nodes
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.system import systemd
 from polity_cli.system.systemd import UnitFileState, is_down
@@ -50,16 +50,16 @@ _NO_CHANGES: dict[str, object] = {"files": [], "retired": False, "guarded": Fals
 @click.option(
     "--force",
     is_flag=True,
-    help="Free the units even if another node has the service, or does not answer. They can then run twice.",
+    help="Free the units even if another node has the service, or cannot be asked. They can then run twice.",
 )
 @dry_run_option
 @json_option
 def remove(unit: str, keep_running: bool, force: bool, dry_run: bool, as_json: bool) -> int:
     """Undo `polity service add` on this node: stop the service, release its role, and delete polity's files.
 
-    UNIT is the role name or any resource of the service; the whole group is removed. While another node has
-    the service, or does not answer, its units cannot start on this node. Repeat the command to free them once
-    no node has it. A first removal without a quorum frees them at once, and lists what to disable.
+    UNIT is the role name or any resource of the service; the whole group is removed. Its units cannot start
+    on this node until the other nodes have confirmed that none has the service, which needs a quorum. Repeat
+    the command to free them then.
 
     If all other nodes confirm that they do not have the service, its role is also retired, as with `polity
     forget`.
@@ -125,9 +125,9 @@ def _remove_service(
     if keeps_running:
         removed_standby.free(definition.role)  # an earlier definition may have had other units
     elif removed_standby.paths_of(definition.role):
-        others = OtherNodes() if force or data["retired"] else ask_other_nodes(target.complete_command)
-        data["guarded"] = bool(others.why_guarded)
-        sentences += _free_or_keep_guarded(definition, others, is_forced=force)
+        why_guarded = "" if force or data["retired"] else ask_other_nodes(target.complete_command)
+        data["guarded"] = bool(why_guarded)
+        sentences += _free_or_keep_guarded(definition, why_guarded, is_forced=force)
     uninstall.delete_tombstone(target.service)
     if keeps_running:
         _check_still_running(definition)
@@ -138,35 +138,31 @@ def _remove_service(
 def _repeat_removal(target: uninstall.Target, *, force: bool, dry_run: bool) -> Answer:
     """Free the units that an earlier removal has left guarded, unless another node has them. Raises Unfit."""
     definition = target.definition
-    others = OtherNodes() if force else ask_other_nodes(target.supervisor_command, is_repeated=True)
-    changes = FileChanges({}, [] if others.why_guarded else removed_standby.paths_of(definition.role))
+    why_guarded = "" if force else ask_other_nodes(target.supervisor_command, is_repeated=True)
+    changes = FileChanges({}, [] if why_guarded else removed_standby.paths_of(definition.role))
     data = service_add.facts_of(definition) | _NO_CHANGES
-    data |= {"files": changes.paths, "guarded": bool(others.why_guarded)}
+    data |= {"files": changes.paths, "guarded": bool(why_guarded)}
     if dry_run and changes.paths:
         return service_add.preview(data, changes, [])
-    sentences = [f"{definition.role} was already removed from this node."]
+    sentences = [f"{removed_standby.name_of(definition)} was already removed from this node."]
     if changes.paths:
         sentences.append("Its units can start again.")
-    sentences += _free_or_keep_guarded(definition, others, is_forced=force)
+    sentences += _free_or_keep_guarded(definition, why_guarded, is_forced=force)
     return Answer({"outcome": "removed" if changes.paths else "not_tied", **data}, " ".join(sentences))
 
 
-def _free_or_keep_guarded(definition: Definition, others: OtherNodes, *, is_forced: bool) -> list[str]:
+def _free_or_keep_guarded(definition: Definition, why_guarded: str, *, is_forced: bool) -> list[str]:
     """Free the units unless other nodes prevent that. Return sentences for the user. Raises Unfit."""
-    if others.why_guarded:
+    if why_guarded:
+        repeat = f"polity service remove {shell_word(removed_standby.name_of(definition))}"
         return [
-            f"{others.why_guarded}.",
+            f"{why_guarded}.",
             f"{', '.join(definition.units)} therefore cannot start on this node, even at boot.",
-            f"Once no node has the service, run `polity service remove {shell_word(definition.role)}` here "
-            "again to allow that. To allow it now, add --force.",
+            f"Once no node has the service, run `{repeat}` here again to allow that.",
+            "To allow it now, add --force.",
         ]
     removed_standby.free(definition.role)
-    sentences = list(_describe_starts(definition, may_run_elsewhere=is_forced or others.lacks_quorum))
-    if others.lacks_quorum:
-        sentences.insert(
-            0, "There is no quorum, so the units were freed, although another node may run them."
-        )
-    return sentences
+    return list(_describe_starts(definition, may_run_elsewhere=is_forced))
 
 
 def _check_still_running(definition: Definition) -> None:

@@ -11,6 +11,11 @@ from typing import NamedTuple
 from polity_cli.core.wire.fence import Fence
 from polity_cli.core.wire.report import NodeReport, Origin, WorkReport
 
+ACTIVE_UNITS = "active_units"
+"""The topic of `transport/questions.py` that asks an agent which of some units are active on its machine."""
+RUNS_POLITY = r"\bpolity(_cli)? (run|service) "
+"""A pattern for the ExecStart= of a unit that asks for a role by itself."""
+
 
 class Effect(StrEnum):
     """The consequence of a `ServiceProblem` for its node."""

@@ -316,6 +316,8 @@ class NodeReport(NamedTuple):
     """Why the agent does not listen at the address in [http]."""
     needs_token: bool = False
     """Whether `polity init` or `polity join` has set the node up, and nobody has accepted its open Serf."""
+    guarded_units: tuple[str, ...] = ()
+    """The units that cannot start on the node, because they were removed or dropped from a service."""
 
     @property
     def disk_fault(self) -> str:

@@ -45,7 +45,7 @@ class Inspector:
     """Checks the node's disk and configuration, and saves the persistent part of its report.
 
     `load_settings` reads the configuration as a new run would. `added` returns the jobs that were set up with
-    `polity job add`, and `needs_token` the report's field of that name.
+    `polity job add`. `needs_token` and `guarded_units` return the report's fields of those names.
     """
 
     def __init__(
@@ -56,6 +56,7 @@ class Inspector:
         load_settings: Callable[[], Settings],
         added: Callable[[], Iterable[WorkReport]] = tuple,
         needs_token: Callable[[], bool] = bool,
+        guarded_units: Callable[[], Iterable[str]] = tuple,
     ) -> None:
         self._report_store = report_store
         self._settings = settings
@@ -67,6 +68,7 @@ class Inspector:
         self._load_settings = load_settings
         self._list_timer_jobs = added
         self._needs_token = needs_token
+        self._list_guarded_units = guarded_units
         with suppress(OSError):
             report_store.restore(NodeReport.of(decode(Path(self._path).read_bytes()) or {}).work)
         self._saved = report_store.remembered()
@@ -90,6 +92,7 @@ class Inspector:
             config_error=self._config_error(),
             needs_token=self._needs_token(),
             work=tuple(self._list_timer_jobs()),
+            guarded_units=tuple(self._list_guarded_units()),
             replaceable_voters=tuple(sorted(self._replaceable.read())),
             suspended=tuple(suspended_roles(self._folder, self._settings.namespace, self._node)),
             halts=local_halts(self._folder, self._settings.namespace, self._node),

@@ -130,7 +130,7 @@ def evaluate_schedules(
     """Warn if the job's schedule differs between nodes, unless a change is being rolled out."""
     nodes = [report for schedule in schedules for report in schedule.nodes]
     # An unnamed zone could be any zone.
-    zones = {_offsets_of(schedule.zone, int(now_s // DAY_S)) for schedule in schedules if schedule.zone}
+    zones = {offsets_of(schedule.zone, int(now_s // DAY_S)) for schedule in schedules if schedule.zone}
     normalized_lines = {_normalized_line(schedule.line) for schedule in schedules}
     if len(zones) <= 1 and len(normalized_lines) <= 1:
         return
@@ -167,7 +167,7 @@ def evaluate_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> I
 
 
 @lru_cache(maxsize=64)
-def _offsets_of(zone_name: str, day: int) -> Hashable:
+def offsets_of(zone_name: str, day: int) -> Hashable:
     """Return a value that is equal for zones with the same times in the next year, such as CET and Berlin."""
     zone = zone_named(zone_name)
     if zone is None:

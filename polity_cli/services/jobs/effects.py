@@ -6,6 +6,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import NamedTuple
 
+from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.errors import BadInput
 from polity_cli.services.jobs.definition import JobDefinition
@@ -74,10 +75,45 @@ def describe_job_on_other_nodes(
         yield f"the job's --catch-up option differs on {', '.join(nodes)}; only nodes that have it catch up"
 
 
+def mismatch_error(job: JobDefinition, others: Mapping[str, WorkReport], now: datetime) -> BadInput | None:
+    """Return an error if other nodes have added the job, and none with this command and these times.
+
+    Cron entries do not count, because a node cannot tell when one was deleted.
+    """
+    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
+    schedules = {node: Schedule(work.line, work.zone) for node, work in added.items()}
+    command = report_of(job).command
+    same_command = [node for node, work in added.items() if work.command == command]
+    same_times = [node for node in added if _has_same_times(job.schedule, schedules[node], now)]
+    if not added or set(same_command).intersection(same_times):
+        return None
+    node = [*same_command, *same_times, *added][0]
+    differences = []
+    if node not in same_times:
+        differences.append(f"the schedule {schedules[node]} instead of {job.schedule}")
+    if node in same_command:
+        matching = job._replace(schedule=schedules[node]).add_args(hides_values=True)
+        hint = f"run `{shell_line(['polity', *matching])}`{', with the values of --env' if job.env else ''}"
+    else:  # reports have only a hash of the command
+        differences.append("another command")
+        hint = f"run the command that `polity export` shows on {node}"
+    return BadInput(
+        f"{job.role} already exists on {node}, with {' and '.join(differences)}",
+        hint=f"{hint}. To change the job, start on {node}",
+    )
+
+
+def _has_same_times(own: Schedule, theirs: Schedule, now: datetime) -> bool:
+    try:
+        return own.always_fires_with(theirs, now)
+    except BadInput:  # this node may not know that time zone
+        return False
+
+
 def _describe_other_schedule(
     own: Schedule, theirs: Schedule, nodes: list[str], now: datetime
 ) -> Iterator[str]:
-    if theirs.has_times_of(own):
+    if own.always_fires_with(theirs, now):
         return
     yield f"the schedule on {', '.join(nodes)} is {theirs}, and the job runs on both schedules"
     if extra := own.first_extra_of(theirs, now):

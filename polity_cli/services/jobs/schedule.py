@@ -5,7 +5,9 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.errors import BadInput
-from polity_cli.roles.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
+from polity_cli.monitoring.status.schedules import offsets_of
+from polity_cli.roles.run.slots.cron import next_slot, schedule_of, slot_of, time_of, times_of, zone_named
+from polity_cli.system.clock import DAY_S
 
 _COMPARED_RUNS = 60
 """How many upcoming run times are checked when two schedules are compared."""
@@ -60,6 +62,18 @@ class Schedule(NamedTuple):
 
     def has_times_of(self, other: "Schedule") -> bool:
         return times_of(self.line) == times_of(other.line) and self.zone == other.zone
+
+    def always_fires_with(self, other: "Schedule", now: datetime) -> bool:
+        """Return whether both schedules have the same times all year, although their zones may differ."""
+        times = times_of(self.line)
+        if times != times_of(other.line):
+            return False
+        day = int(now.timestamp() // DAY_S)
+        if offsets_of(self.zone, day) == offsets_of(other.zone, day):
+            return True
+        minutes = schedule_of(self.line).split()[0]
+        is_hourly = times == times_of(f"{minutes} * * * *")
+        return is_hourly and self.first_extra_of(other, now) is None
 
     def shown(self, time: datetime) -> str:
         return time.astimezone(self.tzinfo).strftime("%a %Y-%m-%d %H:%M %Z")

@@ -3,6 +3,8 @@
 A service's *resources* are its units and virtual IPs.
 """
 
+import os
+import re
 from math import inf
 from typing import NamedTuple
 
@@ -22,6 +24,13 @@ FAILED_STOP_S = 60.0
 
 def is_mount(unit: str) -> bool:
     return unit.endswith(".mount")
+
+
+def mount_unit_of(path: str) -> str:
+    """Return the name of the unit for a mount point, escaped as by `systemd-escape --path`."""
+    inner = os.fsencode(os.path.normpath(path).strip("/"))
+    escaped = re.sub(rb"^\.|[^\w:./]", lambda special: b"\\x%02x" % ord(special[0]), inner).decode()
+    return f"{escaped.replace('/', '-') or '-'}.mount"
 
 
 class Definition(NamedTuple):
@@ -68,6 +77,13 @@ class Definition(NamedTuple):
     def servers(self) -> list[str]:
         """The services that use the data: all except those that a mount may need."""
         return [unit for unit in self.services if unit not in self.before_mounts]
+
+    def is_local(self, name: str) -> bool:
+        """Return whether --local names this unit or layer, perhaps without .service or by its mount point."""
+        return any(
+            name in (given, mount_unit_of(given) if given.startswith("/") else f"{given}.service")
+            for given in self.local
+        )
 
     def mounts_before(self, unit: str) -> list[str]:
         """Return the mounts without which a listed unit must not run."""

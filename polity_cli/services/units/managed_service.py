@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.spec import HealthCheck, RunSpec
-from polity_cli.services.units.definition import Definition
+from polity_cli.services.units.definition import Definition, mount_unit_of
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import args_of, read
 
@@ -65,13 +65,10 @@ _SEPARATELY_REPORTED = ("--role", "--ip", "--fence", "--lease", "--max", "--pref
 
 
 def _mount_hint(path: str) -> str:
-    """Return a hint with the unit name of a mount point, escaped as by `systemd-escape --path`."""
+    """Return a hint with the unit name of a mount point."""
     if not path.startswith("/"):
         path = "/srv/data"
-    inner = os.fsencode(os.path.normpath(path).strip("/"))
-    escaped = re.sub(rb"^\.|[^\w:./]", lambda special: b"\\x%02x" % ord(special[0]), inner).decode()
-    unit = f"{escaped.replace('/', '-') or '-'}.mount"
-    return f"use the name of the mount unit: for {path!r} that is {shlex.quote(unit)}"
+    return f"use the name of the mount unit: for {path!r} that is {shlex.quote(mount_unit_of(path))}"
 
 
 def unit_named(name: str) -> str:

@@ -233,6 +233,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("result", "replaced|not_running|failed", "`replaced`: it runs the installed version"),
         Key("why", "text", "why it was not replaced"),
     ),
+    "node's guards": (Key("node", "text"), Key("units", "[text]", "the guarded units")),
     "node's service": (
         _ROLE_NAME,
         Key("node", "text"),
@@ -688,6 +689,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
     ),
     "service list": (
         Key("services", "[node's service]", "one entry for each service on each node"),
+        Key("guarded", "[node's guards]", "the nodes with removed or dropped units that cannot start"),
         Key("silent", "[text]", "nodes without a report"),
     ),
     "clear": (

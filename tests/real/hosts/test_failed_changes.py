@@ -293,7 +293,8 @@ def test_an_appended_unit_stays_managed_if_a_standby_would_start_it_too(site, db
     add = f"service add --role {name} {name} worker --timeout 40"
     assert "worker.service now runs unmanaged" in error_of(db1, f"{add} dies")
 
-    site["db2"].do(f"polity {add}")
+    assert "worker.service is active on db1 without polity" in answer(site["db2"], add)["error"]
+    site["db2"].do(f"polity {add} --local worker")
     assert "not undone: db2 would also start worker.service" in error_of(db1, f"{add} dies")
     check_fails_as_a_managed_service(db1, "worker", process)
     wait_for(lambda: active(site, "worker") == [site["db2"]], 90, "an ordinary failover")

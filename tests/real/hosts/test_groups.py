@@ -65,7 +65,7 @@ def add(site):
     for host in site.hosts:
         site.heal(host) if host.is_on else site.plug_in(host)
     for role in roles:
-        for host in site.hosts[:2]:
+        for host in (*site.hosts[:2], site.hosts[0]):  # the repetition frees the units on db1
             host.do(f"polity service remove {role}")
 
 

@@ -99,6 +99,23 @@ def test_a_job_can_be_added_run_and_removed(site: Site) -> None:
     assert left.split() == [f"{UNITS}/polity-job@backup.service.d"]
 
 
+def test_only_the_first_add_on_a_node_must_match_another_node(site: Site) -> None:
+    db1, db2, db3 = site.hosts
+    add = f"polity job add nightly {NEVER}"
+    db1.do(f"{add} --time-zone Europe/Berlin -- true")
+    refused = answer(db2, "job add", f"nightly {NEVER} --retries 1 -- true")
+    assert (refused["exit_code"], "(Europe/Berlin) instead of" in refused["error"]) == (2, True)
+    assert "would be refused" in db2.do(f"{add} --dry-run -- true 2>&1")
+    other = db2.run(f"{add} --time-zone Europe/Berlin -- false")
+    assert (other.returncode, "exists on db1, with another command" in other.stderr) == (2, True)
+    assert "is added" in db2.do(refused["hint"].split("`")[1])
+
+    assert "is changed" in db2.do(f"{add} -- false")
+    assert db3.run(f"{add} -- true").returncode == 2, "the command of one node, and the times of another"
+    db3.do(f"{add} -- false")
+    on_all(site, "polity job remove nightly")
+
+
 def test_a_pasted_crontab_command_works_as_a_job(site: Site) -> None:
     db1, _, db3 = site.hosts
     db1.do("echo PROXY=on >>/etc/environment; echo 'nobody - nofile 99' >>/etc/security/limits.conf")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.services.units.dropins.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.system.systemd import FALLBACK_UNIT_FOLDER
 from tests.real.hosts import floating
 from tests.real.hosts.fixtures import Sites
 from tests.real.hosts.floating import Witness, steady_holder

@@ -5,7 +5,7 @@ from itertools import count
 
 import pytest
 
-from polity_cli.services.units.dropins.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.system.systemd import FALLBACK_UNIT_FOLDER
 from tests.real.hosts.hosts import set_up
 from tests.real.hosts.services import SLEEPS, UNITS, answer, install, pid, running
 

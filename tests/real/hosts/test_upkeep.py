@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.services.units.dropins.layout import FALLBACK_UNIT_FOLDER
+from polity_cli.system.systemd import FALLBACK_UNIT_FOLDER
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import ONESHOT, SLEEPS, UNITS, answer, install, wait_for_problem
 from tests.support.releases import V0_1_0, exported

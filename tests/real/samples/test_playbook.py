@@ -201,6 +201,36 @@ def test_a_running_service_keeps_its_process_and_no_other_host_starts_it(site: S
     assert (site.shared / "starts").read_text() == starts
 
 
+def test_one_run_adopts_on_the_second_host_and_another_adds_a_host_and_changes_definitions(
+    site: Site, first: Play
+) -> None:
+    assert first.code == 0, first.said
+    db1, db2, db3 = site.hosts
+    for host in site.hosts:
+        host.install("/etc/systemd/system/shop.service", "[Service]\nExecStart=sleep infinity\n")
+    db3.do("systemctl start shop")
+    pid = db3.property("shop", "MainPID")
+    # With one fork, the hosts take their turns in the order of the inventory.
+    options = "--forks=1", "--start-at-task=Find running services"
+    work = {"polity_services": [["shop"]], "polity_jobs": [["sweep", "--at", "0 3 * * *", "true"]]}
+    play = Play(site, *options, "--limit=db2,db3", **work)
+    assert play.code == 0, play.said
+    assert (active(site, "shop"), db3.property("shop", "MainPID")) == ([db3], pid)
+
+    db3.do("polity pause shop")  # so that no holder gets the change first
+    work = {
+        "polity_services": [["shop", "--fence", "manual"]],
+        "polity_jobs": [["sweep", "--at", "0 4 * * *", "true"]],
+    }
+    play = Play(site, *options, **work)
+    assert play.code == 0, play.said
+    assert (play.changed("Retry the refused services"), play.changed("Retry the refused jobs")) == (1, 1)
+    for host in (db1, db2, db3):
+        script = host.do("polity export")
+        assert ("--fence=manual" in script, "0 4 * * *" in script) == (True, True)
+    db3.do("polity resume shop")
+
+
 def test_check_mode_on_fresh_hosts_skips_only_the_migration(fresh_check: Play, first: Play) -> None:
     assert fresh_check.code == 0, fresh_check.said
     assert [*fresh_check.changes(), ("migration", "")] == first.changes()

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import json
+import re
 import time
 from collections.abc import Callable, Iterator
 
@@ -14,7 +15,8 @@ import pytest
 from tests.real.hosts.fixtures import Sites
 from tests.real.hosts.floating import ADDRESS, steady_holder
 from tests.real.hosts.hosts import SERF, on_all, set_up, wait_for
-from tests.real.hosts.machine import Host, Site
+from tests.real.hosts.machine import SAMPLES, Host, Site
+from tests.real.hosts.services import running
 from tests.real.samples import reboots
 from tests.real.samples.reboot_work import (
     ALL,
@@ -28,6 +30,7 @@ from tests.real.samples.reboot_work import (
 from tests.real.samples.reboots import NOTE, Power, drained, wait_until_done, wait_until_said
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+MAINTENANCE = SAMPLES.parent / "operations/maintenance.md"
 BAD_PATCH = "/etc/systemd/system/nginx.service.d/bad.conf"
 BROKEN = "/etc/systemd/system/polity-service@nginx.service.d/broken.conf"
 
@@ -137,6 +140,24 @@ def test_the_reboots_halt_at_an_unhealthy_node_and_keep_an_operators_drain(site:
     wait_until_done(site, power, ["db1"])
     assert list(drained(db2)) == ["db1"]
     db2.do("polity undrain db1")
+
+
+def test_a_skipped_node_gets_no_work_and_the_next_one_reboots(site: Site, power: Power) -> None:
+    broken = steady_holder(site, "web")
+    broken.install(CHECK, SICK_AFTER, mode=0o755)
+    broken.do("systemctl start --no-block reboot-in-turn")
+    wait_until_said(site, f"the reboots wait for {broken.name}: {CHECK} exited", broken)
+    holder = running(site, "nginx", not_on=broken)
+    holder.do("systemctl start --no-block reboot-in-turn")
+    wait_for(lambda: waiting(holder) == [holder.name], 60, "the next node to wait")
+
+    (skip,) = re.findall(r"(?m)^# (.* polity-reboot cancel)$", MAINTENANCE.read_text())
+    broken.do(skip)
+    wait_until_done(site, power, sorted([broken.name, holder.name]))
+    (service,) = reboots.work(holder)["services"]
+    assert (service["standbys"], drained(holder)) == ([holder.name], {})
+    assert broken.name not in service["holders"]
+    broken.do(f"rm {CHECK}; systemctl start polity-service@nginx")
 
 
 def test_a_drain_of_somebody_else_stays_and_a_failed_drain_is_undone(site: Site, power: Power) -> None:

@@ -37,3 +37,20 @@ def test_comparing_two_schedules_finds_the_first_time_that_one_of_them_lacks() -
     daily, hourly = Schedule("0 3 * * *", "UTC"), Schedule("@hourly", "UTC")
     assert daily.first_extra_of(hourly, now) == now.replace(hour=4, minute=0)
     assert hourly.first_extra_of(daily, now) is None
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "expected"),
+    [
+        (("@daily", "UTC"), ("0 0 * * *", "Etc/UTC"), True),
+        (("0 3 * * *", "Europe/Paris"), ("0 3 * * *", "Europe/Berlin"), True),
+        (("0 3 * * *", "UTC"), ("0 3 * * *", "Europe/London"), False),
+        (("0 3 * * *", "UTC"), ("0 4 * * *", "UTC"), False),
+        (("*/20 * * * *", "UTC"), ("*/20 * * * *", "Europe/Berlin"), True),
+        (("@hourly", "UTC"), ("@hourly", "Asia/Kolkata"), False),
+        (("* * * * 1", "UTC"), ("* * * * 1", "Europe/Berlin"), False),
+    ],
+)
+def test_schedules_match_if_they_have_the_same_times_all_year(one, other, expected):
+    winter = datetime(2027, 1, 4, 12, tzinfo=UTC)
+    assert Schedule(*one).always_fires_with(Schedule(*other), winter) is expected

@@ -12,6 +12,7 @@ from polity_cli.monitoring.status.setup_problems import find_setup_problems
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.dropins.dangers import dangers_of
+from polity_cli.services.units.dropins.neighbours import guarded_requirements
 from polity_cli.services.units.fences import watchdog_devices
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.services.units.resources import disks
@@ -134,6 +135,39 @@ def test_what_outlives_its_processes_needs_a_stop_and_a_chosen_fence(node, kind,
     assert subjects(ALONE) == ([f"{danger} db.service"] if danger else [])
     assert bool(subjects(ALONE._replace(fence="none"))) == (danger == "no stop of")
     assert subjects(ALONE._replace(local=("db.service",))) == []
+
+
+@pytest.mark.parametrize(
+    ("given", "name", "expected"),
+    [
+        ("dns", "dns.service", True),
+        ("dns", "dns", True),
+        ("dns", "dns.mount", False),
+        ("/opt", "opt.mount", True),
+        ("/srv/my-data/", r"srv-my\x2ddata.mount", True),
+        ("/opt", "opt-data.mount", False),
+    ],
+)
+def test_local_accepts_a_short_name_or_a_mount_point(given, name, expected):
+    assert ALONE._replace(local=(given,)).is_local(name) is expected
+
+
+@pytest.mark.parametrize(
+    ("properties", "expected"),
+    [
+        ({"db.service": {"BindsTo": "old.service"}}, ["old.service"]),
+        (
+            {"db.service": {"Requires": "aide.service"}, "aide.service": {"Requires": "srv.mount"}},
+            ["srv.mount"],
+        ),
+        ({"db.service": {"Wants": "old.service srv.mount"}}, ["srv.mount"]),
+        ({"db.service": {"Wants": "aide.service"}, "aide.service": {"Requires": "old.service"}}, []),
+    ],
+)
+def test_a_guarded_unit_counts_if_it_is_required_or_a_wanted_mount(node, properties, expected):
+    node.properties = properties
+    lacking = guarded_requirements(inspection.look(ALONE.units), ["old.service", "srv.mount"])
+    assert lacking == [("db.service", unit) for unit in expected]
 
 
 def test_confirmations_are_stored_and_exported_but_not_compared(node):

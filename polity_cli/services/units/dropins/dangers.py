@@ -91,7 +91,7 @@ def _unlisted_layers(definition: Definition, states: Mapping[str, State]) -> Ite
     )
     for unit in definition.mounts:
         for layer in disks.pools_below(unit) + disks.layers_below(Mount.of(unit).device):
-            if layer.name in definition.local or re.search(layer.kind.programs, stop_commands):
+            if definition.is_local(layer.name) or re.search(layer.kind.programs, stop_commands):
                 continue
             sample = layer.kind.sample
             resource = f"{sample}@{layer.name}" if sample else "a unit that starts and stops it"
@@ -116,7 +116,7 @@ def _pauses(definition: Definition) -> Iterator[Danger]:
     if definition.fence != Fence.WATCHDOG or definition.is_never_paused or not watchdog_devices.is_virtual():
         return
     for unit in definition.mounts:
-        if unit not in definition.local and Mount.of(unit).has_disk:
+        if not definition.is_local(unit) and Mount.of(unit).has_disk:
             yield Danger(
                 f"a pause with {unit}",
                 "pausing this virtual machine also stops its watchdog. After a pause longer than the lease, "
@@ -128,7 +128,7 @@ def _pauses(definition: Definition) -> Iterator[Danger]:
 
 
 def _unreliable_stop(definition: Definition, unit: str, state: State) -> Iterator[Danger]:
-    if unit in definition.local:
+    if definition.is_local(unit):
         return
     kind = kind_of(unit, state)
     if kind.is_never_undone(state):

@@ -5,6 +5,7 @@ This runs in its own thread, because systemd and the disks may hang. It never st
 
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 
 from polity_cli.core.wire.managed_services import Disk, Effect, Findings, ServiceProblem
 from polity_cli.errors import Unfit
@@ -13,6 +14,8 @@ from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.dropins.accounts import account_ids
 from polity_cli.services.units.dropins.dangers import dangers_of
 from polity_cli.services.units.dropins.data_disks import DataDisk
+from polity_cli.services.units.dropins.guards import guarded_units
+from polity_cli.services.units.dropins.neighbours import guarded_requirements
 from polity_cli.services.units.dropins.repair import Repair
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.services.units.resources import disks
@@ -48,6 +51,13 @@ class ServiceInspector:
 
     def begin(self, on_findings: Callable[[Findings], object], ending: Stop) -> None:
         """Start the thread, which calls `on_findings` with each change until `ending` is set."""
+        # This node could win the role before the first inspection ends, and systemd would not stop the start.
+        if guarded := guarded_units():
+            with suppress(Unfit):  # a systemd that does not answer starts nothing either
+                lacking = guarded_requirements(inspection.look(self._definition.units), guarded)
+                self._findings = Findings(tuple(each.problem for each in lacking))
+                _log_new_problems(self._findings.problems, ())
+                self._publish(on_findings)
         start_thread("polity upkeep", self._run, on_findings, ending)
         if self._definition.mounts:  # a separate thread, because reading a disk's UUID can hang with the disk
             start_thread("polity disks", self._watch_disks, on_findings, ending)
@@ -94,6 +104,7 @@ class ServiceInspector:
                     return self._findings.problems
                 states = inspection.look(self._definition.units)
             return (
+                *(each.problem for each in guarded_requirements(states, guarded_units())),
                 *inspection.inspect(self._service, self._definition, states),
                 *(danger.problem for danger in dangers_of(self._definition, states)),
                 *self._repair.problems,

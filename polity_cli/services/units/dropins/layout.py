@@ -22,7 +22,6 @@ from polity_cli.system import locks, systemd
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, FileChanges, read
 
-FALLBACK_UNIT_FOLDER = "/usr/local/lib/systemd/system"
 _LOCK = "/run/polity-service.lock"
 
 
@@ -74,9 +73,10 @@ def wanted_files(
 
 
 def _drop_in_folders() -> list[str]:
-    if _is_read_only("/usr/local") or systemd.unit_folder(FALLBACK_UNIT_FOLDER) != FALLBACK_UNIT_FOLDER:
+    fallback = systemd.FALLBACK_UNIT_FOLDER
+    if _is_read_only("/usr/local") or systemd.unit_folder(fallback) != fallback:
         return [systemd.FOLDER]
-    return [systemd.FOLDER, FALLBACK_UNIT_FOLDER]
+    return [systemd.FOLDER, fallback]
 
 
 def _is_read_only(path: str) -> bool:
@@ -98,7 +98,7 @@ def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
 def drop_ins_of(service: ManagedService) -> list[str]:
     """Return the paths of the drop-ins that this machine has for the service."""
     paths = []
-    for folder in (FALLBACK_UNIT_FOLDER, systemd.FOLDER):
+    for folder in (systemd.FALLBACK_UNIT_FOLDER, systemd.FOLDER):
         drop_ins = sorted(glob(f"{folder}/*.d/zz-polity*.conf"))
         paths += [path for path in drop_ins if service.permit in read(path)]
     return paths

@@ -2,9 +2,11 @@
 
 import re
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import Unfit
 from polity_cli.services.units.definition import Definition, is_mount
 from polity_cli.services.units.dropins import inspection
@@ -20,6 +22,7 @@ from polity_cli.system import systemd
 from polity_cli.system.systemd import LoadState, ServiceType, State
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")
+_REQUIRES = ("Requires", "BindsTo")
 _NEEDED_BY = ("RequiredBy", "RequisiteOf", "BoundBy")
 _REORDER_HINT = (
     "first correct its After= and Before= settings, which conflict with the order of the listed units"
@@ -74,7 +77,7 @@ def unlisted_disks(definition: Definition, states: Mapping[str, State]) -> Itera
     A oneshot service that unmounts something when it stops counts as a mount. Raises Unfit.
     """
     for name, state, resource in _reachable_units(_moving_units(states), _NEEDS):
-        if name not in definition.local and _is_unmanaged_disk(name, state, definition):
+        if not definition.is_local(name) and _is_unmanaged_disk(name, state, definition):
             yield name, resource
 
 
@@ -99,8 +102,44 @@ def mounts_of_other_roles(
     """
     for unit, state in states.items():
         for name in filter(is_mount, _related(state, ["Requires", "Wants"])):
-            if name not in definition.local and (role := _other_role_of(name, definition)):
+            if not definition.is_local(name) and (role := _other_role_of(name, definition)):
                 yield unit, name, role
+
+
+class GuardedRequirement(NamedTuple):
+    """A `resource` that requires a `unit` that a removal has guarded.
+
+    systemd counts the skipped unit as started, and so would start the resource without it.
+    """
+
+    resource: str
+    unit: str
+
+    @property
+    def problem(self) -> ServiceProblem:
+        return ServiceProblem(
+            Effect.UNFIT,
+            f"{self.resource} requires {self.unit}, which cannot start because it was removed from a service",
+            f"list {self.unit} in `polity service add`, or free it with `polity service remove "
+            f"{shell_word(self.unit)}`",
+        )
+
+
+def guarded_requirements(states: Mapping[str, State], guarded: Collection[str]) -> list[GuardedRequirement]:
+    """Return the `guarded` units that the service requires, directly or not. Raises Unfit.
+
+    A mount that is only wanted counts too, because its data would go into the empty mount point.
+    """
+    if not guarded:
+        return []
+    moving = {name: state for name, state in _moving_units(states).items() if name not in guarded}
+    starting = [_RelatedUnit(name, state, name) for name, state in moving.items()]
+    found: dict[str, GuardedRequirement] = {}
+    for _, state, resource in (*starting, *_reachable_units(moving, _REQUIRES)):
+        for unit in (*_related(state, _REQUIRES), *filter(is_mount, _related(state, ["Wants"]))):
+            if unit in guarded:
+                found.setdefault(unit, GuardedRequirement(resource, unit))
+    return list(found.values())
 
 
 def _other_role_of(unit: str, definition: Definition) -> str:
@@ -119,7 +158,7 @@ def _advice_on_dependencies(
     definition: Definition, moving: Mapping[str, State], options: Sequence[str]
 ) -> Iterator[Advice]:
     for name, state, resource in _reachable_units(moving, _NEEDS):
-        if name in definition.local or _other_role_of(name, definition):
+        if definition.is_local(name) or _other_role_of(name, definition):
             continue
         if _is_unmanaged_disk(name, state, definition):  # `dangers.py` reports it
             continue

@@ -11,7 +11,7 @@ removed service with the name of a unit, so that freeing them does not involve t
 
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from glob import glob
 from typing import NamedTuple
 
@@ -20,25 +20,25 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.retirement import other_users
 from polity_cli.core.wire.managed_services import managed_services_by_role
-from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
+from polity_cli.errors import BadInput, PolityError
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import layout, unit_texts
-from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
+from polity_cli.services.units.dropins.guards import HEAD, guarded_units
+from polity_cli.services.units.dropins.neighbours import guarded_requirements
+from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand, service_of_role
 from polity_cli.services.units.setup.supervisor_state import session_for
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, FileChanges, apply, args_of, command_line, read
 
-_HEAD = """\
-# Written by `polity service remove`, because another node had this service. Repeat that command to delete it.
-# The definition was: """
 _NEVER = "/dev/null/removed-by-polity-service-remove"
 """A path that cannot exist. `systemctl status` shows it as the condition that was not met."""
 
 
 class RemovalGuards(NamedTuple):
-    """The guards that the removal of one service has left."""
+    """The guards that the removal of one service has left. Its command lists only their units."""
 
     supervisor_command: SupervisorCommand
     paths: list[str]
@@ -51,13 +51,25 @@ class RemovalGuards(NamedTuple):
 def all_guards() -> list[RemovalGuards]:
     """Return the guards on this machine."""
     paths_by_command = defaultdict(list)
-    for folder in (layout.FALLBACK_UNIT_FOLDER, systemd.FOLDER):
+    for folder in (systemd.FALLBACK_UNIT_FOLDER, systemd.FOLDER):
         for path in sorted(glob(f"{folder}/*.d/zz-polity*.conf")):
-            if (text := read(path)).startswith(_HEAD):
-                paths_by_command[text.removeprefix(_HEAD).partition("\n")[0]].append(path)
-    return [
-        RemovalGuards(SupervisorCommand.of(args_of(line)), paths) for line, paths in paths_by_command.items()
-    ]
+            if (text := read(path)).startswith(HEAD):
+                paths_by_command[text.removeprefix(HEAD).partition("\n")[0]].append(path)
+    guarded = guarded_units()
+    result = []
+    for line, paths in paths_by_command.items():
+        command = SupervisorCommand.of(args_of(line))
+        units = [unit for unit in command.units if unit in guarded] or command.units
+        result.append(RemovalGuards(command._replace(units=units), paths))
+    return result
+
+
+def name_of(removed: Definition) -> str:
+    """Return the name by which `polity service remove` frees the guarded units of a removed service.
+
+    If its role was added again without them, they count as dropped, and the role means the new service.
+    """
+    return removed.units[-1] if service_of_role(removed.role) else removed.role
 
 
 def paths_of(role: str) -> list[str]:
@@ -98,6 +110,33 @@ def plan_drop(
     return FileChanges(written, [path for path in changes.deleted if path not in written]), why_guarded
 
 
+def check_requirements(
+    states: Mapping[str, State],
+    changes: FileChanges,
+    dropped: Sequence[str],
+    why_guarded: str,
+    *,
+    holds: bool,
+) -> list[str]:
+    """Raise BadInput if the service would require a unit that is guarded after the `changes`. Raises Unfit.
+
+    Some node has to drop a required unit first, so a standby may. Returns those units.
+    """
+    guarded = guarded_units(changes)
+    lacking = guarded_requirements(states, guarded)
+    for requirement in lacking:
+        resource, unit = requirement
+        if unit not in dropped:
+            raise BadInput(f"nothing was changed: {requirement.problem.text}", hint=requirement.problem.hint)
+        if holds:
+            raise BadInput(
+                f"nothing was changed: {resource} requires {unit}, which could not start here after --drop, "
+                f"because {why_guarded or 'it was removed from a service'}",
+                hint="run this command on the standbys first, then here, and then on the standbys again",
+            )
+    return [requirement.unit for requirement in lacking]
+
+
 def _as_own_service(command: SupervisorCommand, role: str, units: Sequence[str]) -> SupervisorCommand:
     options = [option for option in command.options if not option.startswith(("--role=", "--ip="))]
     return SupervisorCommand(["polity"], [f"--role={role}", *options], list(units))
@@ -105,7 +144,7 @@ def _as_own_service(command: SupervisorCommand, role: str, units: Sequence[str])
 
 def _guards(service: ManagedService, command: SupervisorCommand, drop_ins: Iterable[str]) -> dict[str, str]:
     """Return the text of the guard that replaces each of these drop-ins, by its path."""
-    head = f"{_HEAD}{command_line(command.command)}\n"
+    head = f"{HEAD}{command_line(command.command)}\n"
     guards = {}
     for path in drop_ins:
         if os.path.basename(path) == DROP_IN:
@@ -122,28 +161,17 @@ def free(role: str) -> None:
     systemd.systemctl("daemon-reload")
 
 
-class OtherNodes(NamedTuple):
-    """What is known about a removed service on the other nodes."""
-
-    why_guarded: str = ""
-    """Why its units must stay guarded here, or "" if they can be freed."""
-    lacks_quorum: bool = False
-    """Whether they are freed only because the cluster does not work, so other nodes may have the service."""
-
-
-def ask_other_nodes(command: SupervisorCommand, *, is_repeated: bool = False) -> OtherNodes:
-    """Find out whether the units of a removed service can be freed.
+def ask_other_nodes(command: SupervisorCommand, *, is_repeated: bool = False) -> str:
+    """Return why the units of a removed service must stay guarded, or "" if no other node has it.
 
     If the removal `is_repeated`, the role may have been renamed since, so any role with these units counts.
-    It is no emergency either, so a playbook that repeats it during an outage must not free the units.
     """
+    definition = command.definition(default_role="")
     try:
         with session_for(command) as session:
-            return OtherNodes(_why_guarded(session, command.definition(default_role=""), is_repeated))
+            return _why_guarded(session, definition._replace(role=name_of(definition)), is_repeated)
     except PolityError as error:
-        if isinstance(error, NoQuorum | NotFounded | SerfError) and not is_repeated:
-            return OtherNodes(lacks_quorum=True)
-        return OtherNodes(f"polity cannot ask the other nodes: {error}")
+        return f"polity cannot ask the other nodes: {error}"
 
 
 def _why_guarded(session: Session, definition: Definition, is_repeated: bool) -> str:
@@ -156,11 +184,9 @@ def _why_guarded(session: Session, definition: Definition, is_repeated: bool) ->
         for node, work in by_node.items()
         if composed(role) == composed(definition.role) or units.intersection(work.members)
     }
-    # A pinned service runs even without a quorum.
-    if not any(work.may_be_active for work in works.values()):
-        session.tenure_of(definition.role, deadline=Deadline(QUERY_TIMEOUT_S))  # raises NoQuorum
     if works:
         roles = sorted({work.role for work in works.values()})
         return f"{', '.join(roles)} is still set up on {', '.join(sorted(works))}"
+    session.tenure_of(definition.role, deadline=Deadline(QUERY_TIMEOUT_S))  # raises NoQuorum
     users = other_users(session, definition.role, Deadline(QUERY_TIMEOUT_S), but=session.node)
     return f"{definition.role} is still set up on {', '.join(users.nodes)}" if users.nodes else users.obstacle

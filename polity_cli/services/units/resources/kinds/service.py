@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 
 from polity_cli.core.consensus.shell import shell_word
-from polity_cli.core.wire.managed_services import Effect, ServiceProblem
+from polity_cli.core.wire.managed_services import RUNS_POLITY, Effect, ServiceProblem
 from polity_cli.errors import BadInput
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.managed_service import ManagedService
@@ -50,7 +50,7 @@ class ServiceKind(ResourceKind):
 
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
-        if re.search(r"\bpolity(_cli)? (run|service) ", state["ExecStart"]):
+        if re.search(RUNS_POLITY, state["ExecStart"]):
             where = f"`systemctl cat {shell_word(self.name)}` shows where it calls polity"
             hint = (
                 f"{where}. Remove that call (for example, a role.conf drop-in), and run `systemctl "
