@@ -450,12 +450,14 @@ class Polity:
             term: Recall only if this is the current term.
 
         Returns:
-            A future for the vacancy. It raises `GuardFailed` if `holder` or `term` does not match,
-            `RoleUnfilled` if the role is already vacant, and `Pinned` if it is pinned.
+            A future for the vacancy. It raises `GuardFailed` if `holder` or `term` does not match, or the
+            role is paused, `RoleUnfilled` if it is already vacant, and `Pinned` if it is pinned.
         """
 
         def recall(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            operation = partial(session.recall, holder=holder, term=term, reason=user_reason(reason))
+            operation = partial(
+                session.recall, holder=holder, term=term, keeps_pause=True, reason=user_reason(reason)
+            )
             return unless_pinned(session, operation)(name, deadline=deadline, retry=wait)
 
         return self._start(Purpose.RECALL, recall, role, timeout_s)

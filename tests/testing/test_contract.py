@@ -54,6 +54,24 @@ def test_a_lock_refuses_the_role_of_its_elected_node(nodes, options):
     n1.forget(role).result()
 
 
+def test_only_resume_ends_a_pause(nodes):
+    n1 = nodes.connect()
+    n1.run_election("paused").result()
+    n1.pause("paused")
+    pause = n1.tenure("paused")
+    for start in (
+        partial(n1.run_recall_election, "paused"),
+        partial(n1.run_recall_election, "paused", holder=pause.holder, term=pause.term),
+        partial(n1.run_transfer, "paused", "n2", force=True),
+        partial(n1.run_transfer, "paused", "n2", wait_for_jobs=True),
+    ):
+        with pytest.raises(lib.GuardFailed, match="is paused") as refusal:
+            start().result()
+        assert "`polity resume paused`" in refusal.value.hint
+    assert n1.tenure("paused") == pause
+    assert n1.resume("paused")
+
+
 def test_a_lock_may_use_a_granted_role(nodes):
     for node in ("n1", "n2", "n1"):
         nodes.grant("granted", node)

@@ -33,15 +33,15 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
     """Take ROLE from its holder and leave it vacant.
 
     You can run this on any node, for example to free a role whose holder has died. The command exits with
-    status 0 if it freed ROLE, 4 if ROLE was already vacant, and 3 if ROLE is pinned or --holder or --term
-    does not match.
+    status 0 if it freed ROLE, 4 if ROLE was already vacant, and 3 if ROLE is pinned or paused, or if
+    --holder or --term does not match.
     """
     check_role(role)
     if holder is not None:
         check_name(holder, "holder's name", MAX_NODE_BYTES)
     with open_invocation("recall", options) as invocation:
         session = invocation.connect()
-        operation = partial(session.recall, holder=holder, term=term, reason=reason)
+        operation = partial(session.recall, holder=holder, term=term, keeps_pause=True, reason=reason)
         decision = decide(invocation, Purpose.RECALL, role, unless_pinned(session, operation))
         tenure = decision.outcome.tenure
         previous = decision.outcome.previous_holder

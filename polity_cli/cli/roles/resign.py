@@ -42,8 +42,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     """Release ROLE, if this node holds it.
 
     The command exits with status 0 if it released ROLE, 4 if ROLE was already vacant, and 3 if another node
-    holds it, it is pinned, or --term does not match. With --max, it releases all seats that this node holds,
-    and exits with status 3 if only other nodes hold seats.
+    holds it, it is pinned or paused, or --term does not match. With --max, it releases all seats that this
+    node holds, and exits with status 3 if only other nodes hold seats.
     """
     check_seats(role, seats)
     if seats > 1 and term is not None:
@@ -58,7 +58,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     with open_invocation("resign", options) as invocation:
         session = invocation.connect(waits_for_agent=False)  # a standby may be waiting for the role
         operation: Callable[..., Outcome] = partial(
-            session.recall, holder=session.node, term=term, released=released, reason=reason
+            session.recall, holder=session.node, term=term, released=released, keeps_pause=True, reason=reason
         )
         if not released:
             operation = unless_pinned(session, operation)
@@ -71,7 +71,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         verdict = decision.outcome.verdict
         data = {**holder_and_term(tenure), "seats": seats_as_json(on_seats.changed) if on_seats else None}
         text = ""
-        if tenure is not None and verdict is Verdict.GUARD:
+        if tenure is not None and verdict is Verdict.GUARD and not tenure.stands_for_pause:
             error = _refusal(role, tenure, session.node, term)
             if on_seats is not None:
                 error = GuardFailed(
@@ -105,8 +105,6 @@ def _resign_seats(invocation: Invocation, choice: SeatChoice, recall: Callable[.
 
 def _refusal(role: str, tenure: Tenure, node: str, term: int | None) -> GuardFailed:
     """Explain why `node` cannot resign: the role is in another term, or another node holds it."""
-    if tenure.is_paused:
-        return GuardFailed(f"{role} is paused, so {node} does not hold it", hint="`polity status` shows why")
     if tenure.holder == node:
         return GuardFailed(
             f"{node} holds {role} in term {tenure.term}, not in term {term}, so it keeps the role",

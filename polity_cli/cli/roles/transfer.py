@@ -79,8 +79,8 @@ def transfer(
     If polity cannot check this, for example because NODE is not a voter, it continues with a warning.
 
     The command exits with status 0 if NODE now holds ROLE, and 4 if ROLE was vacant. It exits with status 3
-    if --holder or --term does not match, NODE is drained, or ROLE is pinned; --force does not override a pin.
-    If NODE already holds ROLE, --holder and --term are ignored.
+    if --holder or --term does not match, NODE is drained, or ROLE is pinned or paused; --force overrides
+    neither a pin nor a pause. If NODE already holds ROLE, --holder and --term are ignored.
     """
     check_unreserved(check_role(role))
     check_name(to, "node name", MAX_NODE_BYTES)

@@ -75,6 +75,11 @@ def error_of(
                     hint="stop the job or service on all nodes first, and then run `polity resume "
                     f"{shell_word(role)}`",
                 )
+            if tenure.stands_for_pause:
+                return GuardFailed(
+                    f"{role} is paused, and only a resume ends a pause; nothing was changed",
+                    hint=paused(role, tenure).hint,
+                )
             if purpose is Purpose.FORGET:
                 return GuardFailed(
                     f"{tenure.holder} holds {role} (term {tenure.term}), so it was not forgotten",

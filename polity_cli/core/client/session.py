@@ -339,6 +339,7 @@ class Session:
         final: bool = False,
         exit_code: int | None = None,
         if_slot: str | None = None,
+        keeps_pause: bool = False,
         reason: str = "",
     ) -> Outcome:
         """Make `role` vacant. If `holder` or `term` is given, the current tenure must match.
@@ -346,8 +347,8 @@ class Session:
         The holder sets `released` if its commands for the role have exited. The process that won the term
         sets `leaves_slot_free` if no command has started, which keeps the slot free. With `final`, earlier
         operations of this node whose outcome is unknown can no longer take effect. The verdict is RECALLED,
-        VACANT, GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for `if_slot` see
-        `transfer`.
+        VACANT, GUARD, NO_QUORUM or UNKNOWN. For `exit_code` see `Tenure.exit_code`, and for the other guards
+        see `transfer`.
         """
         claim = self.voters.rng.id()
         order = Order(
@@ -362,6 +363,7 @@ class Session:
             leaves_slot_free=leaves_slot_free,
             final=final,
             if_slot=if_slot,
+            keeps_pause=keeps_pause,
             reason=reason,
         )
         return self._run(order, deadline)
@@ -377,6 +379,7 @@ class Session:
         retry: bool = False,
         anew: bool = False,
         if_slot: str | None = None,
+        keeps_pause: bool = False,
         leased: bool = False,
         mark: bytes = b"",
         reason: str = "",
@@ -387,7 +390,8 @@ class Session:
         The role is not vacant in between. The verdict is TRANSFERRED, HELD (`to` already holds the role),
         VACANT, GUARD, NO_QUORUM or UNKNOWN. With `anew`, a new term begins even if `to` already holds the
         role. Raises BadInput if Serf does not show `to` alive, except with `anew`. `if_slot` is another
-        guard: the newest slot that was used. For `leased`, `mark` and `quorum_func` see `elect`.
+        guard: the newest slot that was used. With `keeps_pause`, the verdict for a paused role is GUARD. For
+        `leased`, `mark` and `quorum_func` see `elect`.
         """
         to = self._node_named(check_name(to, "node name", MAX_NODE_BYTES))
         alive = sorted(node.name for node in self.members() if node.status == MemberStatus.ALIVE)
@@ -404,6 +408,7 @@ class Session:
             holder=holder,
             term=term,
             if_slot=if_slot,
+            keeps_pause=keeps_pause,
             retry=retry,
             to=to,
             anew=anew,

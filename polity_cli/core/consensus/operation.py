@@ -99,7 +99,7 @@ class Order(NamedTuple):
     - `node` is the candidate, or the requesting node.
     - `claim` identifies the operation in all its attempts.
     - `holder` and `term` guard a recall or a transfer, which happens only if they match the current tenure.
-      `if_slot` does the same for the newest slot that was used.
+      `if_slot` does the same for the newest slot that was used. With `keeps_pause`, a pause never matches.
     - `at_least` demands more votes than the cluster's quorum rule does.
     - With `retry`, the operation keeps trying while Serf shows too few voters alive.
     - `to` is the new holder in a transfer. With `anew`, a new term starts even if `to` already holds the
@@ -132,6 +132,7 @@ class Order(NamedTuple):
     leaves_slot_free: bool = False
     if_slot: str | None = None
     fills_vacancy: bool = True
+    keeps_pause: bool = False
 
 
 class Outcome(NamedTuple):

@@ -33,6 +33,8 @@ LEASED = b"\xa7run"
 """The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
 PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
+PINNED_IN_PAUSE = (PINNED + b"p", PINNED + b"P")
+"""The claim prefixes of a disk pin, or the request for one, that has replaced a pause (`disk_pins.py`)."""
 GRANTED = b"\xa7giv"
 """The claim prefix of a tenure that a test has given to a node, for any use (`testing/cluster.py`)."""
 EXITED = b"\xa7ex"
@@ -73,6 +75,11 @@ class Tenure(NamedTuple):
     @property
     def is_paused(self) -> bool:
         return self.holder == PAUSED
+
+    @property
+    def stands_for_pause(self) -> bool:
+        """True if the role is paused, or the request for a disk pin has replaced its pause."""
+        return self.is_paused or (self.is_pinned and self.claim.startswith(PINNED_IN_PAUSE))
 
     @property
     def is_forgotten(self) -> bool:

@@ -85,6 +85,8 @@ def verdict(op: Proposer, current: Tenure) -> Verdict | None:
         return Verdict.VACANT
     if order.purpose is Purpose.TRANSFER and current.holder == order.to and not order.anew:
         return Verdict.HELD
+    if order.keeps_pause and current.stands_for_pause:
+        return Verdict.GUARD
     is_holder = order.holder is None or composed(order.holder) == composed(current.holder or "")
     is_unchanged = order.term in (None, current.term) and order.if_slot in (None, current.slot)
     return None if is_holder and is_unchanged else Verdict.GUARD

@@ -20,25 +20,18 @@ follows a pin, so the random claim of an ordinary pin is never mistaken for that
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.operation import Outcome
-from polity_cli.core.consensus.tenure import PAUSED, PINNED, Tenure
+from polity_cli.core.consensus.tenure import PAUSED, PINNED, PINNED_IN_PAUSE, Tenure
 from polity_cli.system.clock import Deadline
 
 # The voters store these claim prefixes, so they must not change.
 _AFTER_FAILURE_MARK = PINNED + b"f"
-_DURING_PAUSE_MARK = PINNED + b"p"
 _NO_START_MARK = PINNED + b"F"
-_NO_START_DURING_PAUSE_MARK = PINNED + b"P"
-_PAUSE_MARKS = (_DURING_PAUSE_MARK, _NO_START_DURING_PAUSE_MARK)
+_DURING_PAUSE_MARK, _NO_START_DURING_PAUSE_MARK = PINNED_IN_PAUSE
 
 
 def is_request(role: Tenure) -> bool:
     """Return whether this tenure of a role is a request for a disk pin."""
     return role.is_pinned
-
-
-def is_pause_or_its_request(role: Tenure) -> bool:
-    """Return whether the role is paused, or a disk pin request has replaced its pause."""
-    return role.is_paused or (is_request(role) and role.claim.startswith(_PAUSE_MARKS))
 
 
 def is_disk_pin(lock: Tenure) -> bool:
@@ -63,14 +56,14 @@ def no_start_mark(lock: Tenure) -> bytes:
 
 def suspends_pause(lock: Tenure) -> bool:
     """Return whether this is a disk pin whose removal must restore a pause."""
-    return is_disk_pin(lock) and lock.claim.startswith(_PAUSE_MARKS)
+    return is_disk_pin(lock) and lock.claim.startswith(PINNED_IN_PAUSE)
 
 
 def mark_after(role: Tenure, *, no_start: bool = False) -> bytes:
     """Return the mark of a request or a pin that follows this tenure of the role."""
     if no_start or _has_no_start_mark(role):
-        return _NO_START_DURING_PAUSE_MARK if is_pause_or_its_request(role) else _NO_START_MARK
-    return _DURING_PAUSE_MARK if is_pause_or_its_request(role) else _AFTER_FAILURE_MARK
+        return _NO_START_DURING_PAUSE_MARK if role.stands_for_pause else _NO_START_MARK
+    return _DURING_PAUSE_MARK if role.stands_for_pause else _AFTER_FAILURE_MARK
 
 
 def request(
@@ -94,7 +87,7 @@ def request(
 
 def withdraw(session: Session, seat: str, role: Tenure, deadline: Deadline) -> Outcome:
     """Propose to put the role back as it was before this request. Raises PolityError."""
-    if is_pause_or_its_request(role):
+    if role.stands_for_pause:
         return restore_pause(session, seat, role, deadline)
     return session.recall(seat, term=role.term, reason="the pin was called off", deadline=deadline)
 

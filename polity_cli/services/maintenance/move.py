@@ -29,5 +29,13 @@ def move_service(
     log. The guards, verdicts and exceptions are those of `Session.transfer`.
     """
     return session.transfer(
-        seat, to, holder=holder, term=term, leased=True, reason=reason, deadline=deadline, retry=retry
+        seat,
+        to,
+        holder=holder,
+        term=term,
+        keeps_pause=True,
+        leased=True,
+        reason=reason,
+        deadline=deadline,
+        retry=retry,
     )

@@ -352,7 +352,7 @@ def _is_pause_replaced_by_pin(session: Session, role: str, deadline: Deadline) -
     """Return whether a disk pin, or a request for one, has replaced the role's pause."""
     tenure = session.tenure_of(role, deadline=deadline)
     if disk_pins.is_request(tenure):
-        return disk_pins.is_pause_or_its_request(tenure)
+        return tenure.stands_for_pause
     return disk_pins.suspends_pause(session.tenure_of(lock_of(role), deadline=deadline))
 
 

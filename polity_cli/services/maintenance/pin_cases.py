@@ -73,7 +73,7 @@ def seat_moving_obstacle(seat: str) -> Obstacle:
 
 def why_idle(case: Case) -> str:
     """Return why a service is neither running nor about to start, or an empty string."""
-    if disk_pins.is_pause_or_its_request(case.role):
+    if case.role.stands_for_pause:
         return "is paused"
     if disk_pins.is_request(case.role) or (case.role.is_vacant and keeps_failing(case)):
         return "keeps failing"

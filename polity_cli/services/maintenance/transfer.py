@@ -121,6 +121,8 @@ class Transfer:
         current = session.query(seat, deadline=deadline, retry=retry)
         if current.tenure is None:
             return current
+        if current.tenure.stands_for_pause:  # no objection to the target matters
+            return current._replace(verdict=Verdict.GUARD)
         # Half of the time is kept for the transfer itself.
         should_expire = self._check_transfer(
             session, current.tenure, to, deadline.within(deadline.left_s() / 2)
@@ -128,7 +130,7 @@ class Transfer:
         if should_expire:
             write = partial(move_service, session, reason=request.reason.strip() or _DEFAULT_REASON)
         else:
-            write = partial(session.transfer, reason=request.reason)
+            write = partial(session.transfer, keeps_pause=True, reason=request.reason)
         return write(role, to=to, holder=request.holder, term=request.term, deadline=deadline, retry=retry)
 
     def _check_transfer(self, session: Session, tenure: Tenure, to: str, deadline: Deadline) -> bool:

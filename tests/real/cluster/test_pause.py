@@ -28,9 +28,9 @@ def test_a_service_stops_with_all_its_seats_until_it_is_resumed(cluster, tmp_pat
             done = run_on(n1, *words)
             assert (done.returncode, "pool is paused" in done.stderr) == (3, True)
         assert told(n3, "pause", "pool")[0] == 0
-        for word in ("forget", "resign"):  # as typed, a recall would end the pause
+        for word in ("forget", "resign", "recall"):
             code, answer = told(n1, word, "pool")
-            assert (code, "polity recall" in answer["hint"]) == (3, False)
+            assert (code, "`polity resume pool`" in answer["hint"]) == (3, True)
         for options in ((), ("--state-dir", str(tmp_path))):  # the second finds neither ledger nor agent
             code, answer = told(n1, "status", "--strict", *options)
             assert (code, answer["work"]["services"][0]["state"]) == (0, "paused")

@@ -1,6 +1,7 @@
 """Transfers on simulated voters, with scripted reports. n1 has the service db, and n2 stands by."""
 
 from contextlib import nullcontext
+from functools import partial
 
 import pytest
 
@@ -14,7 +15,7 @@ from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import BadInput, Pinned, StillWorking
 from polity_cli.monitoring.status.role_log import LoggedMove, move_of
 from polity_cli.monitoring.view import reader
-from polity_cli.roles.run import pins
+from polity_cli.roles.run import disk_pins, pins
 from polity_cli.services.maintenance.pause import Pause
 from polity_cli.services.maintenance.pin_checks import unless_pinned
 from polity_cli.services.maintenance.retry_loop import RetryLoop, operation_deadline
@@ -58,12 +59,29 @@ def transfer(cluster, to="n2", role="db", **options):
     return outcome.tenure, work.warnings
 
 
-@pytest.mark.parametrize("is_paused", [False, True])
-@pytest.mark.parametrize("options", [{}, {"to": "n3", "force": True}])
-def test_the_transfer_of_a_service_expires_but_is_not_logged_as_a_failover(cluster, options, is_paused):
+@pytest.mark.parametrize("role", ["db", "other"], ids=["service", "elected"])
+@pytest.mark.parametrize("is_late", [False, True], ids=["paused", "paused after the checks"])
+def test_a_transfer_does_not_end_a_pause(cluster, role, is_late):
     n1 = cluster.session("n1")
-    if is_paused:
-        n1.transfer("db", PAUSED, anew=True)
+    n1.elect("other")
+    pause = partial(n1.transfer, role, PAUSED, anew=True)
+    cluster.before("transfer", pause) if is_late else pause()
+    transfer(cluster, role=role, force=True)
+    assert n1.tenure_of(role).is_paused
+
+
+def test_the_request_for_a_disk_pin_protects_the_pause_that_it_has_replaced(cluster):
+    n1 = cluster.session("n1")
+    pause = n1.transfer("db", PAUSED, anew=True).tenure
+    request = n1.transfer("db", "n1", mark=disk_pins.mark_after(pause)).tenure
+    n1.recall("db", keeps_pause=True)
+    transfer(cluster, force=True)
+    assert n1.tenure_of("db") == request
+
+
+@pytest.mark.parametrize("options", [{}, {"to": "n3", "force": True}])
+def test_the_transfer_of_a_service_expires_but_is_not_logged_as_a_failover(cluster, options):
+    n1 = cluster.session("n1")
     tenure, _ = transfer(cluster, **options)
     assert tenure.is_leased
     assert move_of(*n1.tenures("db", limit=2)) is LoggedMove.TRANSFER

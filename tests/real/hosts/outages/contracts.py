@@ -141,9 +141,9 @@ def may_change(action: Action, kind: str, name: str, *, was_set: bool) -> bool:
         case "pinned":
             return is_named and verb in ("pin", "unpin", "service unblock")
         case "paused" if name == SECOND_SEAT:  # it shows while the first seat is not paused
-            return action.role == POOL and verb in ("pause", "resume", "recall", "transfer")
+            return action.role == POOL and verb in ("pause", "resume")
         case "paused" if was_set:
-            return is_named and verb in ("resume", "recall", "transfer", "pin")
+            return is_named and verb in ("resume", "pin")
         case "paused":
             return is_named and verb in ("pause", "unpin", "service unblock")
         case "drained":

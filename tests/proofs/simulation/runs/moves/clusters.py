@@ -138,7 +138,7 @@ class MoveSimulation(Simulation):
         match command.words:
             case ["unpin", *_]:
                 self._requested.discard(Restriction.PIN)
-            case ["resume" | "transfer", *_]:
+            case ["resume", *_]:
                 self._requested.discard(Restriction.PAUSE)
             case ["drain", node, *_] if node in self._holders():
                 raise Violation(f"C3: the drain has succeeded, but the service is still on {node}")

@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import verdicts
 from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.monitoring.status import holder_problems
 from polity_cli.roles.run import takeover
@@ -120,7 +121,23 @@ def test_status_leads_out_of_a_pin_whose_node_died_before_it_was_confirmed(name)
     assert ["unpin", "leader"] in [command.words for command in simulation.commands]
 
 
+def _guards_ignore_a_pause(patch):
+    shipped = verdicts.verdict
+
+    def verdict(op, current):
+        return shipped(op._replace(order=op.order._replace(keeps_pause=False)), current)
+
+    patch.setattr(verdicts, "verdict", verdict)
+
+
+def test_a_recall_that_ends_a_pause_is_found(monkeypatch):
+    _guards_ignore_a_pause(monkeypatch)
+    with pytest.raises(Violation, match="G8"):
+        play(SCENARIOS["recall-paused"])
+
+
 def test_a_hint_that_loses_the_pause_is_found(monkeypatch):
+    _guards_ignore_a_pause(monkeypatch)
     monkeypatch.setattr(holder_problems, "recall_command", lambda role, _: f"polity recall {role}")
     name = "pin-paused-on-target"
     with pytest.raises(Violation, match="G8"):
