@@ -25,7 +25,7 @@ from polity_cli.monitoring.reports.inspector import Inspector
 from polity_cli.monitoring.reports.serf_setup import SerfSetupReporter
 from polity_cli.monitoring.reports.store import ReportStore
 from polity_cli.roles.failover.service import FailoverService
-from polity_cli.roles.run.halts import halt_topics
+from polity_cli.roles.run.halts import halt_topics, keep_clearing_halts
 from polity_cli.roles.run.lender import RunFileService
 from polity_cli.roles.run.releasing.abandoned_roles import keep_releasing
 from polity_cli.serf.connection import format_address
@@ -141,6 +141,7 @@ class Components:
         self._restart_notifier(self._settings, node)
         self._node_topics.update(halt_topics(self._settings, node))
         start_thread("orphans", keep_releasing, self._context.client, node, self._context.stopping)
+        start_thread("halts", keep_clearing_halts, self._context.client, node, self._context.stopping)
 
     def reload(self, old: Settings) -> str:
         new = self._settings

@@ -39,7 +39,7 @@ from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
 from tests.bench.fleet import DEFAULT_PART, FEWEST_NODES, PARTS, measure_fleet
-from tests.bench.history import SETUPS, SIZES, measure_history
+from tests.bench.history import HISTORIES, QUICK_CASES, QUICK_SIZES, SETUPS, SIZES, measure_history
 from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
@@ -94,7 +94,7 @@ _BENCHMARKS = {
     "swaps": "unwanted stops while voters are replaced",
     "swap-time": "the duration of a voter swap with 500 roles, compared with the latest release",
     "status": "`polity status` with 500 roles",
-    "history": "the cost of commands, library calls and HTTP requests beside many vacant locks",
+    "history": "the cost of commands, library calls and HTTP requests beside many other roles",
     "notify": "the delay of notifications",
     "pacemaker": "resource use and switchover time, compared with Pacemaker (needs root)",
     "crowded": "unwanted stops under CPU load, compared with Pacemaker (needs root)",
@@ -132,8 +132,9 @@ def main() -> None:
         type=int,
         action="append",
         metavar="N",
-        help="for history: this many vacant locks [100 to 100,000]",
+        help="for history: this many roles, or a tenth as many halts [100 to 100,000]",
     )
+    parser.add_argument("--kind", action="append", choices=HISTORIES, help="for history: such roles [all]")
     parser.add_argument(
         "--setup", action="append", choices=SETUPS, help="for history: only these tables [all]"
     )
@@ -174,8 +175,11 @@ def main() -> None:
     elif options.what == "status":
         measure_status(report, options.nodes, 3 if options.quick else 9)
     elif options.what == "history":
-        selection = options.names or SIZES, options.setup or SETUPS, options.case or ["*"]
-        measure_history(report, *selection, rounds=3 if options.quick else 5)
+        sizes, setups, cases = (
+            (QUICK_SIZES, ["http"], QUICK_CASES) if options.quick else (SIZES, SETUPS, ["*"])
+        )
+        selection = options.names or sizes, options.setup or setups, options.case or cases
+        measure_history(report, options.kind or HISTORIES, *selection, rounds=2 if options.quick else 5)
     elif options.what == "notify":
         measure_notifications(report, cpu_s)
     elif options.what == "pacemaker":

@@ -1,4 +1,4 @@
-"""`scripts/bench history`: what commands, library calls and HTTP requests cost beside many vacant locks.
+"""`scripts/bench history`: what commands, library calls and HTTP requests cost beside many other roles.
 
 A cost is the CPU time of the caller and of all three agents, and the traffic on loopback. It includes what
 the agents do meanwhile, so each case counts its cheapest round, and the case `idle` shows that background.
@@ -9,12 +9,13 @@ and so read every role: `leave`, `dissolve` and most of `voters`.
 """
 
 import resource
+import sqlite3
 import sys
 import threading
 import time
 import urllib.error
 import urllib.request
-from contextlib import suppress
+from contextlib import closing, suppress
 from fnmatch import fnmatchcase
 from itertools import count
 from pathlib import Path
@@ -22,8 +23,10 @@ from typing import NamedTuple
 
 from polity_cli import Polity
 from polity_cli.core.config.paths import file_of
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import DevCluster
+from polity_cli.roles.run.run_locks import file_of_role
 from polity_cli.roles.watch.sink_state import SinkState
 from polity_cli.roles.watch.state_file import StateFile, WatchState
 from polity_cli.system.clock import Deadline
@@ -34,6 +37,8 @@ from tests.support.http_nodes import PORT, host_of, url_of
 SIZES = 100, 10_000, 100_000
 SETUPS = "http", "notify", "watch"
 """Each has the tables of the ones before it. The watcher follows all roles, on one node."""
+QUICK_SIZES = 1000, 10_000
+QUICK_CASES = "status", "drain, undrain", "50 new locks"
 _SCRIPT = (
     'export POLITY_CONFIG=$POLITY_STATE_DIR/polity.toml; : >>"$POLITY_CONFIG"; exec "$0" -m polity_cli agent'
 )
@@ -46,6 +51,27 @@ _CACHED = "GET /status", "GET /metrics"
 _NOISE = 0.01, 20_000
 """Less CPU time or traffic than this counts as this much, because the background varies as much."""
 _LISTS_ALL_ROLES = "roles", "roles --cached", "Polity.roles", "Polity.watch of all"
+
+
+class History(NamedTuple):
+    """The commands that make a sample role, of which there is one copy for every `divisor` names."""
+
+    commands: tuple[str, ...]
+    is_retired: bool
+    divisor: int = 1
+
+
+_JOB = f"run {_SAMPLE} --slot-id 1 -- true"
+_HALT = f"run {_SAMPLE} --keep-on-failure -- false"
+HISTORIES = {
+    "vacant-locks": History((f"run {_SAMPLE} -- true",), is_retired=True),
+    "forgotten-jobs": History((_JOB, f"forget {_SAMPLE}"), is_retired=True),
+    "idle-jobs": History((_JOB,), is_retired=False),
+    "held-roles": History((f"elect {_SAMPLE}",), is_retired=False),
+    "halts": History((_HALT,), is_retired=False, divisor=10),
+}
+_LEDGER_USES = 190
+"""A role's log keeps 200 uses, and then stops growing."""
 
 # `{}` stands for a name that is new in each round. Commands that belong together undo each other.
 _COMMANDS = {
@@ -107,6 +133,7 @@ def _watch(polity, *roles):
 _CALLS = {
     "Polity.hold": _hold,
     "Polity.hold of a Cyrillic name": lambda polity, name: _hold(polity, f"счёт-{name}"),
+    "50 new locks": lambda polity, name: [_hold(polity, f"{name}-{number}") for number in range(50)],
     "Polity.standby": _stand_by,
     "Polity.run_election, run_recall_election, forget": lambda polity, name: (
         polity.run_election(name).result(),
@@ -136,42 +163,79 @@ class Cost(NamedTuple):
         return f"{1000 * self.cpu_s:.0f} ms, {self.traffic / 1000:.0f} kB"
 
 
-def measure_history(report, sizes, setups, patterns, rounds):
+def measure_history(report, histories, sizes, setups, patterns, *, rounds):
     """Report how much each case that matches a pattern grows from the smallest size to the largest."""
+    for title in histories:
+        history = HISTORIES[title]
+        with DevCluster(3, voters="agent", agent_command=_AGENT, env={"POLITY_TEND": "20"}) as cluster:
+            bench = _Bench(cluster, history)
+            counts = sorted(size // history.divisor for size in sizes)
+            costs = _measure_sizes(bench, title, counts, setups, patterns, rounds)
+            for (setup, name), by_size in costs.items():
+                pairs = zip(by_size[0], by_size[-1], _NOISE, strict=True)
+                growth = max(max(last, noise) / max(first, noise) for first, last, noise in pairs)
+                is_linear = name in _LISTS_ALL_ROLES or not history.is_retired
+                bar = max(2, max(sizes) // min(sizes)) if is_linear else 2
+                note = " | ".join(f"{size:,}: {cost}" for size, cost in zip(counts, by_size, strict=True))
+                report.at_most(f"{title} [{setup}] {name}", growth, bar, "x", note)
+            if title == "vacant-locks":
+                bench.report_ledger_growth(report)
+            bench.close()
+
+
+def _measure_sizes(bench, title, sizes, setups, patterns, rounds):
+    cases = {name: case for name, case in bench.cases() if any(fnmatchcase(name, it) for it in patterns)}
+    if not cases:
+        sys.exit(f"no case matches; there are: {'; '.join(name for name, _ in bench.cases())}")
     costs = {}
-    with DevCluster(3, voters="agent", agent_command=_AGENT, env={"POLITY_TEND": "20"}) as cluster:
-        bench = _Bench(cluster)
-        cases = {name: case for name, case in bench.cases() if any(fnmatchcase(name, it) for it in patterns)}
-        if not cases:
-            sys.exit(f"no case matches; there are: {'; '.join(name for name, _ in bench.cases())}")
-        for size in sorted(sizes):
-            for setup in setups:
-                bench.restart(size, setup)
-                for name, cost in bench.measure(cases, rounds).items():
-                    costs.setdefault((setup, name), []).append(cost)
-                    print(f"  {size} names, [{setup}] {name}: {cost}", file=sys.stderr, flush=True)
-    for (setup, name), by_size in costs.items():
-        pairs = zip(by_size[0], by_size[-1], _NOISE, strict=True)
-        growth = max(max(last, noise) / max(first, noise) for first, last, noise in pairs)
-        bar = max(2, max(sizes) // min(sizes)) if name in _LISTS_ALL_ROLES else 2
-        report.at_most(f"[{setup}] {name}", growth, bar, "x", " | ".join(map(str, by_size)))
+    for size in sizes:
+        for setup in setups:
+            bench.restart(size, setup)
+            for name, cost in bench.measure(cases, rounds).items():
+                costs.setdefault((setup, name), []).append(cost)
+                print(f"  {size} {title}, [{setup}] {name}: {cost}", file=sys.stderr, flush=True)
+    return costs
 
 
 class _Bench:
-    """A cluster with an elected role, a job, and more and more vacant locks. All cases run on n1."""
+    """A cluster with an elected role, a job, and more and more copies of a sample. All cases run on n1."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, history):
         self._nodes = cluster.nodes
         self._node = cluster.nodes[0]
         self._numbers = count(1)
         self._size = 0
         self._polity = None
+        self._has_halts = _HALT in history.commands
         self._cache_expiry = Deadline(_STATUS_CACHE_S)
         self._run(
             "found --expect 3 --min-votes 2 --wait", "elect primary", "run backup --slot-id {number} -- true"
         )
-        self._run(f"run {_SAMPLE} -- true")
+        self._run(*history.commands)
         time.sleep(2)  # the voters note that its lease has ended
+
+    def close(self):
+        if self._polity is not None:
+            self._polity.close()
+
+    def report_ledger_growth(self, report):
+        def grown_by(names):
+            before = self._ledger_bytes()
+            for name in names:
+                _hold(self._polity, name)
+            return (self._ledger_bytes() - before) / len(names)
+
+        new_names = [f"order-{number:06}" for number in range(_LEDGER_USES)]
+        report.at_most("ledger per new name", grown_by(new_names), 1000, "B", "a lock that was used once")
+        report.at_most(
+            "ledger per use", grown_by(new_names[:1] * _LEDGER_USES), 500, "B", "up to 200 uses per name"
+        )
+
+    def _ledger_bytes(self):
+        query = "SELECT (page_count - freelist_count) * page_size FROM "
+        query += "pragma_page_count, pragma_freelist_count, pragma_page_size"
+        with closing(sqlite3.connect(_ledger_of(self._node))) as db:
+            return db.execute(query).fetchone()[0]
 
     def cases(self):
         yield "GET /status", lambda: self._get("status")  # its cache expires while the commands run
@@ -186,12 +250,15 @@ class _Bench:
         yield "idle", lambda: time.sleep(_IDLE_S)
 
     def restart(self, size, setup):
-        if self._polity is not None:
-            self._polity.close()
+        self.close()
         for node in self._nodes:
             node.kill_voter()
+        numbers, record_of = range(self._size, size), RoleUse(Kind.JOB).name
+        if self._has_halts:
+            self._repeat_halt(numbers)
         for node in self._nodes:
-            repeat_role(_ledger_of(node), _SAMPLE, range(self._size, size))
+            repeat_role(_ledger_of(node), _SAMPLE, numbers)
+            repeat_role(_ledger_of(node), record_of(_SAMPLE), numbers, lambda it: record_of(old_name(it)))
             (node.state_dir / "polity.toml").write_text(self._configuration(node, setup))
         self._size = size
         if setup == "watch":
@@ -201,6 +268,14 @@ class _Bench:
         wait(lambda: self._node.polity("voters", "--ready").returncode == 0, "the voters")
         self._polity = self._connect()
         self._wait_until_idle()
+
+    def _repeat_halt(self, numbers):
+        def run_file(role):
+            return Path(file_of_role(str(self._node.state_dir), "polity", self._node.name, role, "run"))
+
+        halt = run_file(_SAMPLE).read_text()
+        for role in map(old_name, numbers):
+            run_file(role).write_text(halt.replace(_SAMPLE, role))
 
     def _connect(self):
         return Polity.connect(self._node.rpc_addr, state_dir=str(self._node.state_dir), vote=False)
@@ -256,7 +331,9 @@ class _Bench:
         for line in lines:
             words = line.format(f"new-{number}", number=number).split()
             done = self._node.polity(*words, timeout_s=LIMIT_S)
-            is_expected = words[0] in _MAY_FAIL or (words[0] == "who" and done.returncode == 4)
+            is_expected = (
+                line == _HALT or words[0] in _MAY_FAIL or (words[0] == "who" and done.returncode == 4)
+            )
             assert done.returncode == 0 or is_expected, (
                 line,
                 done.returncode,

@@ -15,6 +15,7 @@ from polity_cli.core.membership.reconcile import reconcile_until_settled
 from polity_cli.core.operations.gate import Caller, admitted
 from polity_cli.core.operations.log_copy import copy_logs
 from polity_cli.errors import NoQuorum, NotFounded
+from polity_cli.roles.run.halts import clear_lifted_halts
 from polity_cli.roles.run.releasing.abandoned_roles import release_abandoned
 from polity_cli.system.clock import monotonic, sleep
 
@@ -28,7 +29,8 @@ def reconcile(options: Options) -> int:
     """Update the voter list once to match the cluster, as `polity agent` does regularly.
 
     polity-hook starts this command when it receives queries. The command also releases the roles of any
-    `polity run` processes that were killed on this node, and copies the roles' logs to a new voter.
+    `polity run` processes that were killed on this node, deletes its lifted halts, and copies the roles' logs
+    to a new voter.
     """
     with open_invocation("voters tend", options) as invocation:
         log_to_terminal(prefix="")
@@ -45,6 +47,7 @@ def reconcile(options: Options) -> int:
             if not session.has_agent:
                 with suppress(NoQuorum, OSError):  # the next check tries again
                     copy_logs(session)
+                    clear_lifted_halts(session, settings)
         except NotFounded:  # commands such as `polity doctor` query the hook even before bootstrapping
             is_changed = False
         return invocation.report(Answer({"outcome": "changed" if is_changed else "unchanged"}))

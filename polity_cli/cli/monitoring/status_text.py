@@ -1,7 +1,7 @@
 """Formats the text output of `polity status`."""
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any
 
@@ -45,9 +45,12 @@ def screen(view: StatusView, *, shows_all: bool) -> list[str]:
 
 
 def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
-    services = [_with_command_state(_service_row(service), work) for service in work.services]
-    jobs = [_with_command_state(_job_row(job), work) for job in work.jobs]
-    others = [_with_command_state(_service_row(role), work) for role in work.held]
+    # In JSON, `state` keeps the values that scripts know, which lack these two.
+    kinds = ProblemKind.SUSPENDED, ProblemKind.HALTED
+    states = {problem.role: problem.kind for problem in reversed(work.problems) if problem.kind in kinds}
+    services = _with_states(map(_service_row, work.services), states)
+    jobs = _with_states(map(_job_row, work.jobs), states)
+    others = _with_states(map(_service_row, work.held), states)
     troubled = {problem.role for problem in work.problems}
     for rows in (services, jobs, others):
         rows.sort(key=lambda row: row[0] not in troubled)
@@ -61,18 +64,13 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
         _table((title, "STATE", "HOLDER", "SINCE", "WAITING"), others, limit),
     ]
     if work.vacant:
-        kinds = "roles" if has_only_roles else "locks and other roles"
-        parts.append([f"Vacant {kinds}: {_names(work.vacant, limit is None)}"])
+        what = "roles" if has_only_roles else "locks and other roles"
+        parts.append([f"Vacant {what}: {_names(work.vacant, limit is None)}"])
     return parts
 
 
-def _with_command_state(row: _Row, work: Work) -> _Row:
-    """Show a suspension or a halt as the state. In JSON, `state` keeps the values that scripts know."""
-    role, _, *rest = row
-    for problem in work.problems:
-        if problem.role == role and problem.kind in (ProblemKind.SUSPENDED, ProblemKind.HALTED):
-            return (role, problem.kind, *rest)
-    return row
+def _with_states(rows: Iterable[_Row], states: Mapping[str | None, str]) -> list[_Row]:
+    return [(role, states.get(role, state), *rest) for role, state, *rest in rows]
 
 
 def _reported_pins(view: StatusView) -> list[str]:

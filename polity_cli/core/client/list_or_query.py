@@ -15,7 +15,7 @@ _LISTED_ROLE_S = 0.0001
 _MAX_LISTED_BY_SERF = 30
 """Each Serf query lists about ten roles, so a longer list would take too long for an HTTP client."""
 _MAX_DIRECT_QUERIES = 256
-"""This is more than the recent roles of two voters, so that those never cause a full list."""
+"""This is more than the recent roles, so that those never cause a full list."""
 _MAX_SERF_QUERIES = 2
 
 

@@ -9,7 +9,7 @@ from functools import partial
 
 from polity_cli.core.client.resolver import Resolver
 from polity_cli.core.config.paths import file_of
-from polity_cli.core.consensus.active_roles import is_internal
+from polity_cli.core.consensus.active_roles import ListKind, is_internal
 from polity_cli.core.consensus.history import HistoryEntry, merged
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.names import composed
@@ -115,7 +115,7 @@ def known_roles(ledger: Ledger) -> tuple[str, ...]:
 
 def current_roles(ledger: Ledger) -> list[str]:
     """Like `known_roles`, but without the locks and elected roles that have long been vacant."""
-    return [role for role in active_names.with_recent(ledger) if not is_internal(role)]
+    return [role for role in active_names.all_of(ledger, ListKind.WITH_RECENT) if not is_internal(role)]
 
 
 def roles_ignoring_case(ledger: Ledger, role: str) -> list[str]:

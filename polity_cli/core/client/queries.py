@@ -11,6 +11,7 @@ from polity_cli.core.client.explain import BOTH_QUORUMS
 from polity_cli.core.client.setup_hints import missing_voters_hint
 from polity_cli.core.consensus import active_roles, history, listing, survey, tally
 from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.active_roles import ListKind, ListRequest
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.epochs import RecordFetch
@@ -168,7 +169,8 @@ def list_holders(
     tenures: dict[str, Tenure] = {}
     unsettled: list[str] = []
     while True:
-        page = _merge_register_lists(voters, _ask_for_registers(voters, after, deadline), deadline)
+        answers = _ask_for_registers(voters, ListRequest(ListKind.ALL, after), deadline)
+        page = _merge_register_lists(voters, answers, deadline)
         if page is None:
             return None
         tenures |= page.tenures
@@ -180,9 +182,9 @@ def list_holders(
 
 
 def _list_range(voters: Broadcaster, until: str, deadline: Deadline) -> Listing | None:
-    """Return the roles that `active_roles.IN_RANGE` selects, or None unless one reply has them all."""
-    request = active_roles.IN_RANGE + until
-    if len(request.encode()) > MAX_ROLE_BYTES:
+    """Return the roles that `ListKind.IN_RANGE` selects, or None unless one reply has them all."""
+    request = ListRequest(ListKind.IN_RANGE, until)
+    if len(request.text.encode()) > MAX_ROLE_BYTES:
         return None
     answers = _ask_for_registers(voters, request, deadline)
     page = _merge_register_lists(voters, answers, deadline)
@@ -198,18 +200,15 @@ def list_active(
     """
     voters.start()
     voters.voter_list = voter_list
-    kind = active_roles.WITH_RECENT if with_recent else active_roles.ACTIVE_ONLY
+    kind = ListKind.WITH_RECENT if with_recent else ListKind.WITH_LEASED
     listed = active_roles.ActivePage({}, {})
     after: str | None = ""
     while after is not None:
-        request = kind + after if len(after.encode()) < MAX_ROLE_BYTES else after
+        request = ListRequest(kind if len(after.encode()) < MAX_ROLE_BYTES else ListKind.ALL, after)
         answers = _ask_for_registers(voters, request, deadline)
         cut = active_roles.cut_of(answers)
         if cut is not None and cut <= after:
-            if not (kind and cut):
-                return None
-            kind = ""  # a voter has started from the first role again, so it knows only the full list
-            continue
+            return None
         page = _merge_active_lists(voters, answers, after, cut, deadline)
         listed.tenures.update(page.tenures)
         listed.idle.update(page.idle)
@@ -231,9 +230,11 @@ def _merge_active_lists(
     return active_roles.read(answers, voter_list, after, cut)
 
 
-def _ask_for_registers(voters: Broadcaster, after: str, deadline: Deadline) -> list[m.RegisterList]:
+def _ask_for_registers(voters: Broadcaster, request: ListRequest, deadline: Deadline) -> list[m.RegisterList]:
     advice = "`polity roles --cached` shows this node's last known state"
-    return _ask_quorum(voters, lambda head: m.ListRegisters(*head, after), m.RegisterList, deadline, advice)
+    return _ask_quorum(
+        voters, lambda head: m.ListRegisters(*head, request.text), m.RegisterList, deadline, advice
+    )
 
 
 def _merge_register_lists(

@@ -2,18 +2,17 @@
 
 A role is *idle* on a voter if that voter has accepted a vacancy, and either knows it to be chosen or has
 never seen a holder. A vacancy that is only proposed is not enough, because its recall may never be completed.
-A role is *active* unless it is idle, has never had a slot, and has no work lock and no recorded use as a
-service or job.
+A role is *active* if it is not idle, or has had a slot and is not forgotten. It is also active while its work
+lock is held, or while it has a recorded use other than a lock.
 
 Invariant: if a role is held throughout a request, it is not idle on at least one voter of every quorum. That
 voter has accepted the holder, and no later vacancy is chosen. The same is true for a running lease.
 
 A voter that omits a role says nothing about its tenure, and so never counts towards a quorum for that role.
-
-A request selects a list by the first character of its `after`, with which no role's name can start.
 """
 
 from collections.abc import Container, Iterable, Mapping, Sequence
+from enum import StrEnum
 from functools import cache
 from heapq import nlargest
 from typing import NamedTuple
@@ -23,25 +22,51 @@ from polity_cli.core.consensus.messages import Register, RegisterList
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 
-ACTIVE_ONLY = "\x02"
-"""Requests the active roles and those with a running lease. The name after which to continue may follow."""
-WITH_RECENT = "\x03"
-"""Likewise requests the active roles, and the RECENT_ROLES that have most recently become vacant."""
-IN_RANGE = "\x04"
-"""Followed by a name, requests the roles that sort before it, and start with all but its last character."""
 RECENT_ROLES = 100
-"""The status of most clusters thus has all of their roles, and stays quick in the others."""
+"""How many vacant locks are *recent*. As many elected roles are, so that no number of locks displaces one.
+
+The status of most clusters thus has all of their roles, and stays quick in the others.
+"""
 _INTERNAL_PREFIXES = drain_marks.PREFIX, uses.PREFIX, work_locks.PREFIX
+
+
+class ListKind(StrEnum):
+    """The kinds of list. On the wire, the value comes before a name; no role starts with such a character."""
+
+    ALL = ""
+    WITH_LEASED = "\x02"
+    """The active roles, and those with a running lease."""
+    WITH_RECENT = "\x03"
+    """The active roles, and the recent ones."""
+    IN_RANGE = "\x04"
+    """The roles that sort before the name, and start with all but its last character."""
+
+
+class ListRequest(NamedTuple):
+    """What a `ListRegisters` asks for. Except in a range, `name` is the one after which to continue."""
+
+    kind: ListKind
+    name: str
+
+    @property
+    def text(self) -> str:
+        """The request as the `after` of the message."""
+        return self.kind + self.name
+
+    @staticmethod
+    def of(text: str) -> "ListRequest":
+        kind = ListKind(text[:1]) if text[:1] in tuple(ListKind) else ListKind.ALL
+        return ListRequest(kind, text.removeprefix(kind))
 
 
 class ActivePage(NamedTuple):
     """Some roles of a short list. A tenure is None if the role is unsettled.
 
-    `idle` has the roles that are vacant without a doubt and have no slot, each with the round of its ballot.
+    `idle` has the roles that are vacant without a doubt and have no slot, each with its newest register.
     """
 
     tenures: dict[str, Tenure | None]
-    idle: dict[str, int]
+    idle: dict[str, Register]
 
 
 def is_internal(name: str) -> bool:
@@ -77,7 +102,7 @@ def read(answers: Sequence[RegisterList], voter_list: VoterList, after: str, cut
         else:
             page.tenures[role] = None
         if not is_internal(role) and all(map(_is_idle, registers.values())):
-            page.idle[role] = max(_last_use(register) for register in registers.values())
+            page.idle[role] = max(registers.values(), key=lambda register: register.accepted)
     return page
 
 
@@ -87,11 +112,14 @@ def _omits(answer: RegisterList, role: str, listing_voters: Container[bytes]) ->
 
 
 def without_old_roles(page: ActivePage) -> Mapping[str, Tenure | None]:
-    """Return the tenures of the active roles and of the RECENT_ROLES.
+    """Return the tenures of the active roles and of the recent ones.
 
     A voter that was away has other recent roles than the rest, and none of those is worth a query.
     """
-    recent = set(nlargest(RECENT_ROLES, page.idle, key=lambda role: (page.idle[role], role)))
+    elected = {role for role, register in page.idle.items() if register.tenure.is_leaderless}
+    recent: set[str] = set()
+    for roles in (elected, page.idle.keys() - elected):
+        recent.update(nlargest(RECENT_ROLES, roles, key=lambda role: (_last_use(page.idle[role]), role)))
     stems = {uses.stem_in(name) for name in page.tenures if name.startswith(uses.PREFIX)}
 
     def is_wanted(name: str) -> bool:

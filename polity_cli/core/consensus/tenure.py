@@ -131,6 +131,12 @@ class Tenure(NamedTuple):
         return not (self.is_vacant or self.is_paused or is_marked or is_from_run)
 
     @property
+    def is_leaderless(self) -> bool:
+        """True for the vacancy of an elected role. Unlike that of a lock or a job, it may be a problem."""
+        was_run = self.slot or self.released or self.after.startswith(LEASED) or self.exit_code is not None
+        return self.is_vacant and not (was_run or self.is_unused)
+
+    @property
     def is_unused(self) -> bool:
         """True if no node has held the role since it was forgotten, or ever."""
         return self.is_forgotten or not self.term

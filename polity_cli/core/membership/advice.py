@@ -3,6 +3,7 @@
 from polity_cli.core.client.sightings import STILL_HEARD
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.rollback import rollback_advice
+from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.serf.member_status import MemberStatus
@@ -102,8 +103,8 @@ def advice_on_voters(voter_status: VoterListStatus) -> str:
     if gone and voter_status.is_quorum_heard:
         parts.append(f"{', '.join(gone)}: not reachable from this node, but {STILL_HEARD}.")
     elif gone and quorum_margin <= 0:
-        remedy = voter_status.rescue_advice if quorum_margin < 0 else "use `polity voters remove`"
-        parts.append(_advice_on_gone(gone, remedy))
+        removal = f"run `polity voters remove {shell_word(*gone)}`"
+        parts.append(_advice_on_gone(gone, voter_status.rescue_advice if quorum_margin < 0 else removal))
     return " ".join(parts) or advice(voter_status.voter_list)
 
 

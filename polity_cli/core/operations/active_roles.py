@@ -12,7 +12,7 @@ from polity_cli.system.clock import Deadline
 
 
 def read_active(session: Session, deadline: Deadline, *, with_recent: bool = False) -> dict[str, Tenure]:
-    """Like `Session.holders`, but may omit vacant roles that have no slot, lease, work lock or recorded use.
+    """Like `Session.holders`, but may omit the roles that are not active and have no running lease.
 
     `with_recent` includes the roles that have most recently become vacant, instead of those with a lease.
     Raises the errors of a query.

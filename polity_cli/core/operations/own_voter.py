@@ -3,7 +3,7 @@
 Without a readable ledger, the functions return empty results (see `LedgerReader`). All may raise LedgerError.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 
 from polity_cli.core.client.ledger_reader import LedgerReader
@@ -76,10 +76,10 @@ def tenures(session: Session) -> dict[str, Tenure]:
     )
 
 
-def current_tenures(session: Session) -> dict[str, Tenure]:
-    """Like `tenures`, but without the locks and elected roles that have long been vacant."""
+def current_tenures(session: Session, also: Collection[str] = ()) -> dict[str, Tenure]:
+    """Like `tenures`, but of the locks and elected roles that have long been vacant, only those in `also`."""
     return session.ledger_reader.read(
-        lambda ledger: {name: tenure_in(ledger, name) for name in current_roles(ledger)}, {}
+        lambda ledger: {name: tenure_in(ledger, name) for name in sorted({*current_roles(ledger), *also})}, {}
     )
 
 

@@ -6,6 +6,7 @@ from typing import TypeVar
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.active_roles import ListKind
 from polity_cli.core.consensus.places import Place, RoleQueue, UnfitNote, key_of, unfit_queue
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
@@ -174,7 +175,9 @@ def tenures_in_ledger(session: Session, deadline: Deadline) -> dict[str, Tenure]
     Returns None unless `has_voting_ledger` is true.
     """
     registers = _read_as_voter(
-        session, lambda ledger: ledger.registers_of(active_names.with_leased(ledger)), deadline
+        session,
+        lambda ledger: ledger.registers_of(active_names.all_of(ledger, ListKind.WITH_LEASED)),
+        deadline,
     )
     if registers is None:
         return None

@@ -7,9 +7,10 @@ simulator all call these functions. No other code of a voter both changes the le
 
 from collections.abc import Sequence
 
-from polity_cli.core.consensus import acceptor, active_roles, history, horizon, lease_list
+from polity_cli.core.consensus import acceptor, history, horizon, lease_list
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.acceptor import VoterIdentity
+from polity_cli.core.consensus.active_roles import ListKind, ListRequest
 from polity_cli.core.consensus.names import IRREGULAR_ONLY
 from polity_cli.core.consensus.tenure import VOTER_LIST
 from polity_cli.core.voter import active_names, voter_list_records
@@ -26,7 +27,7 @@ _MIN_BYTES_PER_ROLE = {m.ListRegisters: 50, m.ListBallots: 28}
 """The fewest bytes that a role takes in an answer if it ever had a holder. Other roles may take less."""
 _MAX_LISTED_ROLES = 4000
 """Limits how long one list occupies a voter: some tens of milliseconds."""
-_UNCACHED_LISTS = active_roles.ACTIVE_ONLY, active_roles.IN_RANGE
+_UNCACHED_LISTS = ListKind.WITH_LEASED, ListKind.IN_RANGE
 """The first depends on the leases, and the second is too cheap to displace another list from the cache."""
 
 
@@ -47,7 +48,7 @@ def respond(
     """Handle a decoded message and the serial numbers that came with it; see `answer`."""
     if ledger.is_rolled_back(serial_entries):
         reply = _rolled_back_refusal(ledger, message)
-    elif isinstance(message, m.ListRegisters) and message.after.startswith(_UNCACHED_LISTS):
+    elif isinstance(message, m.ListRegisters) and ListRequest.of(message.after).kind in _UNCACHED_LISTS:
         reply = _list(ledger, message, reply_bytes)
     elif isinstance(message, m.ListRegisters):
         return _list_registers(ledger, message, reply_bytes)
@@ -213,17 +214,15 @@ def _list(ledger: Ledger, query: m.ListRegisters | m.ListBallots, reply_bytes: i
 
 def _requested_registers(ledger: Ledger, after: str, limit: int) -> list[tuple[str, m.Register]]:
     """Return a page of all registers, or of a short list (`consensus/active_roles.py`)."""
-    kind, name = after[:1], after[1:]
+    kind, name = ListRequest.of(after)
     match kind:
-        case active_roles.ACTIVE_ONLY:
-            roles = [role for role in active_names.with_leased(ledger) if role > name]
-        case active_roles.WITH_RECENT:
-            roles = [role for role in active_names.with_recent(ledger) if role > name]
-        case active_roles.IN_RANGE:
+        case ListKind.ALL:
+            return ledger.registers(name, limit)
+        case ListKind.IN_RANGE:
             roles = [role for role in ledger.roles_between(name[:-1], name, limit) if role != VOTER_LIST]
         case _:
-            return ledger.registers(after, limit)
-    return list(ledger.registers_of(roles[:limit]).items())
+            roles = active_names.page(ledger, kind, name, limit)
+    return list(ledger.registers_of(roles).items())
 
 
 def _with_horizon(

@@ -10,25 +10,38 @@ for its index, because existing ledgers keep the old one.
 import sqlite3
 from contextlib import suppress
 
+from polity_cli.core.consensus import drain_marks, uses, work_locks
 from polity_cli.core.consensus.names import PLAIN_CHARACTERS
-from polity_cli.core.consensus.tenure import FORGOTTEN
+from polity_cli.core.consensus.tenure import EXITED, FORGOTTEN, LEASED
 
-IS_HELD_OR_SCHEDULED = (
-    "(holder IS NOT NULL OR (slot != '' AND role NOT GLOB 'polity:use:???????????? lock *'))"
-)
-"""Selects registers with a holder or a slot. Use records have a slot too, and those of locks can pile up."""
-_IS_FORGOTTEN = f"substr(claim, 1, {len(FORGOTTEN)}) = x'{FORGOTTEN.hex()}'"
-IS_VACANT_LOCK = f"holder IS NULL AND slot = '' AND term > 0 AND NOT {_IS_FORGOTTEN}"
+
+def _starts_with(column: str, prefix: bytes) -> str:
+    return f"substr({column}, 1, {len(prefix)}) IS x'{prefix.hex()}'"
+
+
+_IS_FORGOTTEN = _starts_with("claim", FORGOTTEN)
+IS_IN_USE = f"""(holder IS NOT NULL OR CASE WHEN role GLOB '{uses.PREFIX}*'
+    THEN slot GLOB '*[13579]' AND role NOT GLOB '{uses.PREFIX}???????????? lock *'
+    ELSE slot != '' AND NOT {_IS_FORGOTTEN} END)"""
+"""Selects held roles, jobs that are not forgotten, and use records in force. Those of locks can pile up."""
+_IS_VACANT = f"""holder IS NULL AND slot = '' AND term > 0 AND NOT {_IS_FORGOTTEN}
+    AND role NOT GLOB '{drain_marks.PREFIX}*' AND role NOT GLOB '{work_locks.PREFIX}*'"""
+_WAS_RUN = f"(released OR {_starts_with('after', LEASED)} OR {_starts_with('claim', EXITED)})"
+IS_VACANT_LOCK = f"{_IS_VACANT} AND {_WAS_RUN}"
+IS_LEADERLESS = f"{_IS_VACANT} AND NOT {_WAS_RUN}"
+"""The same as `Tenure.is_leaderless`."""
 IS_UNCONFIRMED_VACANCY = "seen.holder IS NULL AND seen.is_chosen = 0"
 MAY_BE_IRREGULAR = f"role GLOB '*[^{PLAIN_CHARACTERS}]*'"
 
 _INDEXES = {
-    "held_or_scheduled": f"register (role) WHERE {IS_HELD_OR_SCHEDULED}",
-    "vacant_by_time": f"register (accepted_round) WHERE {IS_VACANT_LOCK}",
+    "in_use": f"register (role) WHERE {IS_IN_USE}",
+    "vacant_lock": f"register (accepted_round) WHERE {IS_VACANT_LOCK}",
+    "leaderless": f"register (accepted_round) WHERE {IS_LEADERLESS}",
     "irregular_name": f"register (role) WHERE {MAY_BE_IRREGULAR}",
     "unconfirmed_vacancy": f"seen (role, term) WHERE {IS_UNCONFIRMED_VACANCY}",
     "running_lease": "lease (lasts_s) WHERE lasts_s > 0",
 }
+_REPLACED_INDEXES = "held_or_scheduled", "vacant_by_time"
 
 
 def add_missing(db: sqlite3.Connection, busy_timeout_s: float) -> None:
@@ -43,6 +56,8 @@ def add_missing(db: sqlite3.Connection, busy_timeout_s: float) -> None:
     try:
         with suppress(sqlite3.Error):
             db.execute("BEGIN IMMEDIATE")
+            for name in _REPLACED_INDEXES:
+                db.execute(f"DROP INDEX IF EXISTS {name}")
             for name, definition in _INDEXES.items():
                 db.execute(f"CREATE INDEX IF NOT EXISTS {name} ON {definition}")
             db.execute("COMMIT")

@@ -105,6 +105,8 @@ class Ledger:
     """The handler's cache for its latest list of registers: the key, and the encoded reply."""
     owners: tuple[object, Mapping[str, str | None]] = None, {}
     """The cache of `active_names.py`: an epoch, and the role of each use record and work lock."""
+    short_lists: Mapping[str, Sequence[str]] = {}
+    """Its other cache: the names that each kind of short list had when its first page was last requested."""
 
     def __init__(self, db: LedgerDb) -> None:
         self.path = db.path
@@ -219,12 +221,12 @@ class Ledger:
                 for role, log in logs.items():
                     register_table.add_history(self._db, role, log)
 
-    def busy_roles(self) -> set[str]:
-        """Return the roles that have had a slot, or may have a holder (`consensus/active_roles.py`)."""
-        return register_table.busy(self._db)
+    def busy_roles(self, after: str = "", limit: int = -1) -> set[str]:
+        """Return the first jobs, use records and roles that may have a holder, after `after`."""
+        return register_table.busy(self._db, after, limit)
 
-    def recently_vacated(self, limit: int) -> list[str]:
-        """Return up to `limit` vacant roles that have never had a slot, the most recently used first."""
+    def recently_vacated(self, limit: int) -> set[str]:
+        """Return the `limit` vacant locks that were used last, and as many vacant elected roles."""
         return register_table.recently_vacated(self._db, limit)
 
     def has_batch(self, rounds: range, size: int) -> bool:

@@ -7,7 +7,7 @@ tenures.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from polity_cli.core.consensus import drain_marks, horizon, log_copy, work_locks
+from polity_cli.core.consensus import horizon, log_copy
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.ballot import FAST, Ballot
 from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
@@ -39,18 +39,18 @@ FROM register WHERE role > ? ORDER BY role LIMIT ?
 # One statement, because a role may pass from one of its parts to the other. The log has every accepted
 # vacancy, and on a new voter only the log shows which of them are chosen.
 _SELECT_BUSY = f"""
-SELECT role FROM register WHERE {indexes.IS_HELD_OR_SCHEDULED}
-UNION ALL
+SELECT role FROM register WHERE {indexes.IS_IN_USE} AND role > ?
+UNION
 SELECT role FROM seen CROSS JOIN register USING (role, term)
-WHERE {indexes.IS_UNCONFIRMED_VACANCY} AND confirmed_term != term
+WHERE {indexes.IS_UNCONFIRMED_VACANCY} AND role > ? AND confirmed_term != term
 AND NOT EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.term = seen.term AND is_chosen)
 AND EXISTS (SELECT 1 FROM seen AS log WHERE log.role = seen.role AND log.holder IS NOT NULL)
+ORDER BY role LIMIT ?
 """
-_SELECT_RECENT = f"""
-SELECT role FROM register WHERE {indexes.IS_VACANT_LOCK}
-AND role NOT GLOB '{drain_marks.PREFIX}*' AND role NOT GLOB '{work_locks.PREFIX}*'
-ORDER BY accepted_round DESC, role DESC LIMIT ?
-"""
+_SELECT_RECENT = [
+    f"SELECT role FROM register WHERE {condition} ORDER BY accepted_round DESC, role DESC LIMIT ?"
+    for condition in (indexes.IS_LEADERLESS, indexes.IS_VACANT_LOCK)
+]
 _HAS_BATCH = f"""
 SELECT 1 FROM register WHERE accepted_round >= ? AND accepted_round < ? AND accepted_kind != {FAST}
 GROUP BY accepted_round, accepted_by HAVING count(*) >= ? LIMIT 1
@@ -213,14 +213,15 @@ def has_open_promise(db: LedgerDb, ballot: Ballot) -> bool:
     return bool(db.execute(_HAS_BETWEEN, (*ballot, *ballot)))
 
 
-def busy(db: LedgerDb) -> set[str]:
-    """Return the roles that have had a slot, or are not idle (`consensus/active_roles.py`)."""
-    return {role for (role,) in db.execute(_SELECT_BUSY, types=(str,))} - {VOTER_LIST}
+def busy(db: LedgerDb, after: str, limit: int) -> set[str]:
+    """Return the first registers after `after` that are in use, or not idle (`consensus/active_roles.py`)."""
+    return {role for (role,) in db.execute(_SELECT_BUSY, (after, after, limit), (str,))}
 
 
-def recently_vacated(db: LedgerDb, limit: int) -> list[str]:
-    """Return the vacant roles without a slot that were last written, the newest first. None is internal."""
-    return [role for (role,) in db.execute(_SELECT_RECENT, (limit,), (str,)) if role != VOTER_LIST]
+def recently_vacated(db: LedgerDb, limit: int) -> set[str]:
+    """Return the vacant locks and elected roles that were last written: at most `limit` of each."""
+    rows = (row for query in _SELECT_RECENT for row in db.execute(query, (limit,), (str,)))
+    return {role for (role,) in rows} - {VOTER_LIST}
 
 
 def has_batch(db: LedgerDb, rounds: range, size: int) -> bool:

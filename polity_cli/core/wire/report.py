@@ -23,6 +23,8 @@ STEADY_S = 5.0
 LONGEST_START_S = 600
 """A service that is not up after this time counts as hung. A database may need minutes to recover."""
 MOST_WORK = 2000
+MOST_HALTS = 10_000
+"""More might not fit into an answer, and the whole report would be lost."""
 _LOW_SHARE = 0.05
 _LOW_BYTES = 1 << 30
 """A disk is nearly full below both, so that neither a small nor a huge disk causes a needless warning."""
@@ -307,7 +309,7 @@ class NodeReport(NamedTuple):
     delays_shutdown: bool = False
     """Whether the agent would delay a shutdown while its vote is needed. That takes systemd and root."""
     halts: tuple[str, ...] = ()
-    """The node's latest halts, newest first, including any that have since been lifted. See `Halt`."""
+    """The node's halts, newest first, including any that were lifted moments ago. See `Halt`."""
     on_probation: tuple[str, ...] = ()
     """The nodes that this agent saw being replaced as unable to vote (`membership/voter_health.py`)."""
     suspended: tuple[str, ...] = ()
@@ -335,6 +337,10 @@ class NodeReport(NamedTuple):
     def fault(self) -> str:
         """Why the node should not run any service or job, or ""."""
         return self.disk_fault or (self.config_error and "its configuration has an error")
+
+    def halts_by_seat(self) -> dict[str, Halt]:
+        """Return the newest halt of each seat."""
+        return {halt.seat: halt for halt in map(Halt.of, reversed(self.halts)) if halt}
 
     def data(self) -> dict[str, object]:
         return _without_defaults(self) | {"work": [work.data() for work in self.work]}
@@ -394,9 +400,8 @@ def _valid_fields(data: object, defaults: Mapping[str, object]) -> dict[str, Any
             case str(), str():
                 result[key] = value[:_LONGEST_TEXT]
             case tuple(), list() | tuple():
-                result[key] = tuple(
-                    text[:_LONGEST_TEXT] for text in value[:_MAX_LIST_ITEMS] if isinstance(text, str)
-                )
+                items = value[: MOST_HALTS if key == "halts" else _MAX_LIST_ITEMS]
+                result[key] = tuple(text[:_LONGEST_TEXT] for text in items if isinstance(text, str))
             case (int(), int()) | (float(), int() | float()):
                 if 0 <= value < (_MAX_TIME if key.endswith(("_at", "_s")) else _MAX_NUMBER):
                     result[key] = value

@@ -61,12 +61,19 @@ class LedgerView:
         self._next_reload: Future[None] = shared_future()
         self._unsaved: Mapping[str, TenureReading] | None = None
         self._owners = Ledger.owners
+        self._max_names = _MAX_NAMES
 
     def reload(self) -> Future[None]:
         """Schedule a reload of the ledger, and return a future that completes when it is done."""
         reloaded = self._next_reload  # taken first, because the loop replaces it when the reload starts
         self._loop.call(self._mark_outdated)
         return reloaded
+
+    def add_name(self, role: str) -> None:
+        """Add an announced role to `names`. A reload drops old locks, even while no client causes one."""
+        self.names.add(role)
+        if len(self.names) > self._max_names:
+            self._mark_outdated()
 
     def _mark_outdated(self) -> None:
         self._is_outdated = True
@@ -121,6 +128,7 @@ class LedgerView:
         self.role_count = len(contents.roles)
         self.irregular = irregular = contents.irregular
         self.names = {*contents.roles, *irregular, *map(composed, irregular), *map(as_seen, irregular)}
+        self._max_names = len(self.names) + _MAX_NAMES
 
 
 def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:

@@ -124,7 +124,11 @@ def _cluster_metrics(status: dict[str, Any]) -> Iterator[Metric]:
     if voter_list is not None:
         yield from _voter_metrics(voter_list)
     if has_roles:
-        yield from _role_metrics(status["roles"])
+        # The limit must drop vacant locks first, and never a role whose leader is missing.
+        roles = sorted(status["roles"], key=lambda row: (not row["is_leaderless"], row["holder"] is None))
+        yield from _role_metrics(roles)
+        text = "1 if the role metrics may lack vacant locks or elected roles that were not used recently."
+        yield _gauge("vacant_roles_omitted", text, status["may_omit_roles"])
         yield _slot_metric(status["slots"])
         yield from _work(status["work"])
         yield _mirrors(status["work"]["services"])
@@ -199,7 +203,7 @@ def _role_metrics(roles: list[dict[str, Any]]) -> Iterator[Metric]:
     for row in roles:
         state = {None: "vacant", PAUSED: "paused"}.get(row["holder"])
         states[state or ("holder_gone" if _is_gone(row) else "held")] += 1
-    yield _by_state("roles", "Roles by state.", states)
+    yield _by_state("roles", "Roles by state. Of the vacant ones, only those used recently count.", states)
 
     terms = _gauge(
         "role_term", "The term of a role; its holder is empty if it is vacant.", labels=("role", "holder")

@@ -26,6 +26,8 @@ _SWEEP_S = 10.0
 """How often unused roles are evicted from the cache, which requires a pass over every role."""
 _START_TIME_TIMEOUT_S = 0.5
 """The timeout for reading when a tenure started. It is short because it delays the next read."""
+_MAX_BACKLOG = 100
+"""Up to this many reads ahead never cause a listing, which costs far more than the lock that caused one."""
 
 
 class ReadPriority(IntEnum):
@@ -68,8 +70,10 @@ class RoleReader:
         self._done: dict[str, asyncio.Event] = {}
         self._changed: set[str] = set()
         """The roles that may have changed hands since the read in progress started."""
+        self._asked: set[str] = set()
+        """The roles that a client has ever asked for. Most others are locks, whose readings need not stay."""
         self._recent_s: dict[str, float] = {}
-        """The roles that were requested recently, and are therefore likely to be requested again."""
+        """The roles that clients have asked for recently, and are therefore likely to ask for again."""
 
     def request(self, role: str, priority: ReadPriority) -> asyncio.Event:
         """Schedule a read of `role`. The event is set when the read is over, even if it has failed.
@@ -78,6 +82,8 @@ class RoleReader:
         """
         if priority is ReadPriority.AHEAD:
             self._changed.add(role)
+        else:
+            self._asked.add(role)
         self._wanted[role] = min(priority, self._wanted.get(role, priority))
         self.voters.has_work.set()
         return self._done.setdefault(role, asyncio.Event())
@@ -116,8 +122,8 @@ class RoleReader:
     def _pop_requests(self, roles: Collection[str]) -> list[asyncio.Event]:
         """Remove the requests for these roles, and return their events."""
         for role in roles:
-            del self._wanted[role]
-            self._recent_s[role] = boottime_s()
+            if self._wanted.pop(role) is not ReadPriority.AHEAD:
+                self._recent_s[role] = boottime_s()
         return [self._done.pop(role) for role in roles]
 
     def _store(self, tenures: _FoundTenures) -> None:
@@ -129,9 +135,13 @@ class RoleReader:
                 self._view.save(self.readings)
         if tenures.started_s // _SWEEP_S != self.read_s // _SWEEP_S:
             for role, reading in list(self.readings.items()):
-                if reading.tenure.is_unused and role not in tenures.roles and not is_valid(reading, ended_s):
+                is_old = (
+                    reading.tenure.is_unused and role not in tenures.roles and not is_valid(reading, ended_s)
+                )
+                if is_old or (reading.tenure.is_vacant and role not in self._asked):
                     del self.readings[role]
                     self.dates.pop(role, None)
+                    self._asked.discard(role)
         self.read_s = tenures.started_s
 
     async def _read_start_times(self, tenures: Mapping[str, tuple[str, Tenure]]) -> None:
@@ -146,10 +156,11 @@ class RoleReader:
                     return
 
     def _count_requested_roles(self) -> int:
-        """Return the number of roles with a pending or recent request."""
+        """Return the number of roles with a pending or recent request from a client, or in a long backlog."""
         since_s = boottime_s() - VALID_S
         self._recent_s = {role: at_s for role, at_s in self._recent_s.items() if at_s > since_s}
-        return len(self._recent_s.keys() | self._wanted.keys())
+        asked = (role for role, priority in self._wanted.items() if priority is not ReadPriority.AHEAD)
+        return len(self._recent_s.keys() | (self._wanted if len(self._wanted) > _MAX_BACKLOG else asked))
 
 
 def _query(

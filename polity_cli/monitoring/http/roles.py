@@ -71,7 +71,7 @@ class RoleRoute:
     def on_announcement(self, role: str, tenure: Tenure) -> None:
         """Read a known role again if its term has risen, and an unknown role if this node has won it."""
         role = composed(role)
-        self._view.names.add(role)
+        self._view.add_name(role)
         reading = self._reader.readings.get(role)
         needs_read = (
             tenure.holder == self._view.node if reading is None else tenure.term > reading.tenure.term

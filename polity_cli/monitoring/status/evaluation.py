@@ -84,7 +84,7 @@ def evaluate(
         services=table.services,
         jobs=table.jobs,
         held=table.held,
-        vacant=table.vacant,
+        vacant=table.leaderless + table.vacant,
         drained=maintenance_rows(drains),
         paused=maintenance_rows(pauses),
         down_nodes=down_nodes(view, voters),
@@ -105,6 +105,7 @@ class _RoleTable:
         self.services: list[Service] = []
         self.jobs: list[ScheduledJob] = []
         self.held: list[Service] = []
+        self.leaderless: list[str] = []
         self.vacant: list[str] = []
         self._now_s = now_s
         self._reports = reports
@@ -144,5 +145,5 @@ class _RoleTable:
             self.held.append(row_of(facts, ServiceState.IDLE if is_idle else ServiceState.HELD))
             return list(stuck_holders(facts))
         if not any(seat.tenure.is_paused for seat in facts.seats):
-            self.vacant.append(facts.role)
+            (self.leaderless if facts.seats[0].tenure.is_leaderless else self.vacant).append(facts.role)
         return []

@@ -17,7 +17,7 @@ from polity_cli.monitoring.status.work import (
     ServiceState,
 )
 from polity_cli.roles.run import disk_pins
-from polity_cli.roles.run.halts import describe_halt, halt_hint, reported_halt
+from polity_cli.roles.run.halts import describe_halt, halt_hint, is_in_force
 from polity_cli.system.clock import utc
 
 
@@ -36,9 +36,8 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
 
 def _halted_problem(facts: RoleFacts, seat: SeatFacts) -> Problem | None:
     node = seat.tenure.holder
-    report = facts.view.reports.get(node or "")
-    halt = reported_halt(report, seat.name, seat.tenure) if report else None
-    if halt is None:
+    halt = facts.view.halts.get(node or "", {}).get(seat.name)
+    if halt is None or not is_in_force(halt, seat.tenure):
         return None
     text = describe_halt(halt, seat.tenure)
     return Problem(Level.WARNING, ProblemKind.HALTED, facts.role, text, halt_hint(halt, seat.tenure), node)

@@ -157,7 +157,7 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
     if failure != facts.seats[0].runs[0]:
         return f"{see_output}. A new attempt is running; this error clears if it succeeds"
     if has_timer:
-        return f"{see_output}. To repeat it, use `polity job run`"
+        return f"{see_output}. To repeat it, use `polity job run {quoted}`"
     if slot_time(failure.slot) is None:
         return f"{see_output}. {RETRY_ID_ADVICE}"
     return f"{see_output}. Repeat it with `polity run --rerun`"
@@ -169,7 +169,8 @@ def _lost_result_warning(facts: RoleFacts) -> Iterator[Problem]:
     if not facts.use or not ended or ended[0].fate is not SlotOutcome.UNKNOWN:
         return
     text = f"{facts.role} (slot {ended[0].slot}) may not have finished: the voters no longer have its result"
-    repeat = "`polity job run`" if facts.origin == Origin.TIMER else "`polity run --rerun`"
+    by_hand = f"`polity job run {shell_word(facts.role)}`"
+    repeat = by_hand if facts.origin == Origin.TIMER else "`polity run --rerun`"
     hint = f"check the job's own output, and repeat it with {repeat} if needed. The next run clears this"
     yield Problem(Level.WARNING, ProblemKind.UNKNOWN_RESULT, facts.role, text, hint)
 

@@ -5,6 +5,7 @@ on how many browsers have the page open.
 """
 
 import json
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from typing import Any, NamedTuple
@@ -14,7 +15,7 @@ from polity_cli.core.client.explain import recall_command
 from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.active_roles import RECENT_ROLES
-from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.membership.advice import advice_on_voters, summary
 from polity_cli.core.membership.voters import VoterListStatus, answering_voters
 from polity_cli.core.operations import own_voter
@@ -79,9 +80,7 @@ class StatusView(NamedTuple):
 
     @property
     def may_omit_roles(self) -> bool:
-        """Whether there are so many vacant locks and elected roles that older ones may be missing."""
-        tenures = (seat.tenure for facts in self.facts for seat in facts.seats)
-        return sum(tenure.is_vacant and not tenure.slot for tenure in tenures) >= RECENT_ROLES
+        return _may_omit_roles(self.facts)
 
 
 class Status:
@@ -107,6 +106,7 @@ class Status:
         self._node: str | None = None
         self._cluster_id: bytes | None = None
         self._survey = StatusSurvey(is_once=is_once)
+        self._tenures: Mapping[str, Tenure] = {}
         self._facts: list[RoleFacts] = []
         self._nodes: list[dict[str, object]] = []
         self._roles: list[dict[str, object]] = []
@@ -133,7 +133,7 @@ class Status:
         return max(min(cost_s / _TARGET_CPU_SHARE, _MAX_CACHE_S), _MIN_CACHE_S)
 
     def _ask(self) -> StatusView:
-        """Ask the voters. Without a quorum, report the roles that a quorum last confirmed."""
+        """Ask the voters. Without a quorum, report the newest holders that this node knows."""
         error: PolityError | None = None
         voters: VoterListStatus | None = None
         work: Work | None = None
@@ -175,6 +175,7 @@ class Status:
             "nodes": self._nodes,
             "addresses": self._addresses,
             "roles": self._roles,
+            "may_omit_roles": _may_omit_roles(self._facts),
             "changes": [change.data() for change in changes.newest()],
             "slots": [{"role": role, **run.data()} for role, run in changes.slots()],
         }
@@ -182,23 +183,27 @@ class Status:
         return StatusView(data, body, work, error, self._facts, changes.newest(), self._survey.reports)
 
     def _read_roles(self, session: Session, voters: VoterListStatus | None) -> None:
-        """Ask a quorum who holds what. Raises NoQuorum.
-
-        If no quorum has answered since this process started, fall back on the tenures in this node's ledger.
-        """
+        """Ask a quorum who holds what. Raises NoQuorum."""
         self._reset_if_cluster_changed(session.voter_list(deadline=Deadline(_ROLES_TIMEOUT_S)).polity)
         try:
             tenures = read_active(session, Deadline(self._list_timeout_s(voters)), with_recent=True)
         except NoQuorum:
             self._survey.ask_nodes(session, self._reporters_without_quorum(session))
-            if self._confirmed_at is None:
-                self._update_roles(session, own_voter.current_tenures(session), has_quorum=False)
+            self._update_from_ledger(session)
             raise
         self._confirmed_at = int(time())
         self._survey.ask_nodes(session)
         is_silent = voters and any(row.node == session.node and not row.answers for row in voters.voters)
         with own_voter.ignoring_ledger(session) if is_silent else nullcontext():
             self._update_roles(session, tenures, has_quorum=True)
+
+    def _update_from_ledger(self, session: Session) -> None:
+        """Add the changes that this node's ledger has seen since the last read, which may be days ago."""
+        known = own_voter.current_tenures(session, also=self._tenures)
+        newer = {name: it for name, it in known.items() if it.term > self._tenures.get(name, VACANT).term}
+        if newer or self._confirmed_at is None:
+            self._confirmed_at = None
+            self._update_roles(session, {**self._tenures, **newer}, has_quorum=False)
 
     def _reporters_without_quorum(self, session: Session) -> list[str] | None:
         """Return the nodes to ask for reports, or None for all.
@@ -215,7 +220,7 @@ class Status:
             return
         self._cluster_id = cluster_id
         self._confirmed_at = None
-        self._roles = []
+        self._tenures, self._facts, self._roles = {}, [], []
         self._survey = StatusSurvey(is_once=self._is_once)
 
     def _list_timeout_s(self, voters: VoterListStatus | None) -> float:
@@ -225,6 +230,7 @@ class Status:
 
     def _update_roles(self, session: Session, tenures: Mapping[str, Tenure], *, has_quorum: bool) -> None:
         """Rebuild the facts, the addresses of holders and voters, and the roles' JSON."""
+        self._tenures = tenures
         self._facts = self._survey.update(session, tenures, may_ask=has_quorum)
         members = {node.name: node for node in session.last_members}
         holders = {tenure.holder for tenure in tenures.values()}
@@ -257,7 +263,15 @@ class Status:
             "idle": None if seat.idle is None else str(seat.idle),
             "recall": recall_command(seat.name, seat.tenure) if is_stuck else None,
             "is_elected": seat.is_held and facts.use is None and not seat.tenure.is_of_a_run,
+            "is_leaderless": facts.use is None and seat.tenure.is_leaderless,
         }
+
+
+def _may_omit_roles(roles: Sequence[RoleFacts]) -> bool:
+    """Return whether there are so many vacant locks or elected roles that older ones may be missing."""
+    tenures = (seat.tenure for facts in roles for seat in facts.seats)
+    counts = Counter(tenure.is_leaderless for tenure in tenures if tenure.is_vacant and not tenure.slot)
+    return any(count >= RECENT_ROLES for count in counts.values())
 
 
 def _outcome(error: PolityError | None) -> str:

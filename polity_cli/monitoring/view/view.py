@@ -11,7 +11,7 @@ from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.seats import role_of_seat
-from polity_cli.core.wire.report import NodeReport, WorkReport
+from polity_cli.core.wire.report import Halt, NodeReport, WorkReport
 from polity_cli.monitoring.view.role_uses import effective_use
 from polity_cli.serf.member_status import MemberStatus
 
@@ -67,6 +67,11 @@ class View(_ViewFields):
     def uses(self) -> Mapping[str, RoleUse]:
         """What each role is recorded to be: a service, a job or a lock."""
         return uses_in(self.registers)
+
+    @cached_property
+    def halts(self) -> Mapping[str, Mapping[str, Halt]]:
+        """The reported halts, by node and then by seat. Some may have been lifted."""
+        return {node: report.halts_by_seat() for node, report in self.reports.items()}
 
     def takes_work(self, node: str) -> bool:
         """Return whether a node is neither drained nor leaving."""

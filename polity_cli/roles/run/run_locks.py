@@ -426,6 +426,14 @@ def halt_in(path: str, why_abandoned: str) -> Halt | None:
         return Halt(record.role, record.term, why_abandoned) if record and record.halts else lock.halt()
 
 
+def clear_halt(path: str, halt: Halt) -> None:
+    """Empty a run file, unless a run has it or has replaced this halt. Raises BadConfiguration."""
+    if lock := _lock(path, create=False):
+        with closing(lock):
+            if lock.halt() == halt:
+                lock.clear()
+
+
 def _read_record(path: str) -> RunRecord | None:
     with closing(RunLock(path, os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK))) as file:
         return file.record()

@@ -26,7 +26,7 @@ def five(*others, silent="", failed=""):
     ("found", "said", "not_said"),
     [
         (five(silent="n5"), "n5: alive in Serf, but polity does not answer", "remove"),
-        (five(failed="n4 n5"), "`polity voters remove`", "rescue"),
+        (five(failed="n4 n5"), "`polity voters remove n4 n5`", "rescue"),
         (five(failed="n3 n4 n5"), "`polity voters rescue --help`", "remove"),
         (five(("n5", 9), silent="n5"), "`polity voters sync` to add the node again", "does not answer"),
         (five(("n5", 9), silent="n5", failed="n3 n4"), "too few voters remain for a quorum", "sync"),

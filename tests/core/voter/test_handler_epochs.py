@@ -25,7 +25,7 @@ from tests.support.ledgers import ballot
 HELD = VACANT.filled_by("n1", b"claim--1")
 FIRST = ATTEMPT, POLITY, 1
 THIRD = ATTEMPT, POLITY, 3
-LIST_ACTIVE = m.ListRegisters(*FIRST, active_roles.ACTIVE_ONLY)
+LIST_ACTIVE = m.ListRegisters(*FIRST, active_roles.ListKind.WITH_LEASED)
 
 
 def kind(value):

@@ -1,4 +1,4 @@
-"""What a command costs does not depend on how many vacant locks the ledgers have.
+"""What a command costs does not depend on how many vacant locks and forgotten roles the ledgers have.
 
 The cost is counted in the bytes of all replies, and in the steps of SQLite's virtual machine.
 """
@@ -14,14 +14,14 @@ from polity_cli.cli.monitoring.status_text import screen
 from polity_cli.core.client import local
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus import names
-from polity_cli.core.consensus.active_roles import RECENT_ROLES
+from polity_cli.core.consensus.active_roles import RECENT_ROLES, ListKind, ListRequest
 from polity_cli.core.consensus.drain_marks import mark_of
-from polity_cli.core.consensus.tenure import PAUSED, VACANT
+from polity_cli.core.consensus.tenure import FORGOTTEN, LEASED, NO_CLAIM, PAUSED, VACANT
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import drains, own_voter, seats, uses
 from polity_cli.core.operations.active_roles import read_active
-from polity_cli.core.voter import handler, indexes
+from polity_cli.core.voter import active_names, handler, indexes
 from polity_cli.core.voter.connection import LedgerConnection
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.core.wire import codec
@@ -139,6 +139,101 @@ def test_ten_times_the_old_locks_cost_no_more(cluster, monkeypatch, case):
     assert many["steps"] <= 1.2 * few["steps"]
 
 
+JOB = VACANT.filled_by("n1", b"claim--1", slot="7").emptied(b"\xa7ex\x00laim")
+IN_FORCE, RETIRED = VACANT._replace(slot="1"), VACANT._replace(slot="2")
+RESIGNED = HELD.emptied(b"claim--2")
+KINDS = {
+    "forgotten jobs": {str: JOB.forgotten(FORGOTTEN + b"abcd"), RoleUse(Kind.JOB).name: RETIRED},
+    "forgotten services": {
+        str: RECALLED.forgotten(FORGOTTEN + b"abcd"),
+        RoleUse(Kind.SERVICE).name: RETIRED,
+        lock_of: RECALLED,
+    },
+    "resigned roles": {str: RESIGNED},
+    "idle jobs": {str: JOB, RoleUse(Kind.JOB).name: IN_FORCE},
+    "stopped services": {str: RECALLED, RoleUse(Kind.SERVICE).name: IN_FORCE, lock_of: RECALLED},
+    "held roles": {str: HELD},
+}
+"""The registers of one role of each kind, by the function that gives their names."""
+
+
+def add_roles(cluster, kind, numbers):
+    for name_of, tenure in KINDS[kind].items():
+        decide(cluster, name_of("model"), tenure)
+        for node in ("n1", "n2", "n3"):
+            ledger = cluster.ledger(node)
+            repeat_role(ledger._db.path, name_of("model"), numbers, lambda it, of=name_of: of(f"role-{it}"))
+            ledger.last_list = None, b""
+
+
+@pytest.mark.parametrize("kind", ["forgotten jobs", "forgotten services", "resigned roles"])
+@pytest.mark.parametrize("case", ["status", "a drain"])
+def test_ten_times_the_retired_roles_cost_no_more(cluster, monkeypatch, kind, case):
+    costs = []
+    for numbers in (range(200), range(200, 2000)):
+        add_roles(cluster, kind, numbers)
+        with counting(cluster, monkeypatch) as cost:
+            CASES[case](cluster, "")
+        costs.append(cost)
+    assert all(costs[1][what] <= 1.2 * costs[0][what] for what in ("bytes", "steps")), costs
+
+
+@pytest.mark.parametrize("kind", ["idle jobs", "stopped services", "held roles"])
+def test_a_list_of_many_pages_is_complete_and_its_cost_is_linear(cluster, monkeypatch, kind):
+    monkeypatch.setattr(handler, "_MAX_LISTED_ROLES", 20)
+    session, steps = cluster.session("n1"), []
+    monkeypatch.setattr(session, "holders", None)
+    for numbers in (range(100), range(100, 500)):
+        add_roles(cluster, kind, numbers)
+        with counting(cluster, monkeypatch) as cost:
+            listed = read_active(session, Deadline(60))
+        steps.append(cost["steps"])
+        roles = "model", *(f"role-{number}" for number in range(numbers.stop))
+        assert listed == {of(role): tenure for of, tenure in KINDS[kind].items() for role in roles}
+    assert steps[1] <= 1.2 * 5 * steps[0]
+
+
+def test_a_later_page_has_a_new_holder_although_the_voter_has_missed_the_first(cluster):
+    ledger = cluster.ledger("n1")
+    assert active_names.page(ledger, ListKind.WITH_LEASED, "", 10) == []
+    decide(cluster, "web", HELD)
+    decide(cluster, "old", RESIGNED)
+    handler.handle(ledger, m.Renew(b"attempt1", POLITY, 1, "old", "n1", 1, 60))
+    assert active_names.page(ledger, ListKind.WITH_LEASED, "a", 10) == ["old", "web"]
+
+
+def test_a_use_record_on_a_horizon_is_not_mistaken_for_a_forgotten_role(cluster):
+    decide(cluster, "web", RECALLED)
+    decide(cluster, RoleUse(Kind.SERVICE).name("web"), IN_FORCE._replace(term=1000, claim=NO_CLAIM))
+    assert "web" in read_active(cluster.session("n1"), Deadline(15))
+
+
+def test_the_kinds_of_list_keep_their_bytes():
+    requests = [ListRequest(kind, "web") for kind in ListKind]
+    assert [request.text for request in requests] == ["web", "\x02web", "\x03web", "\x04web"]
+    assert [ListRequest.of(request.text) for request in requests] == requests
+
+
+@pytest.mark.parametrize(
+    "vacancy",
+    [
+        RECALLED,
+        HELD.emptied(b"\xa7ex\x01laim"),
+        VACANT.filled_by("n1", LEASED + b"abcd").emptied(b"claim--2"),
+    ],
+    ids=["released", "exited", "recalled"],
+)
+def test_no_number_of_locks_hides_an_elected_role_without_a_leader(cluster, vacancy):
+    decide(cluster, "primary", RESIGNED)
+    decide(cluster, "rescued", RESIGNED._replace(after=b""))
+    for number in range(RECENT_ROLES + 20):
+        decide(cluster, f"order-{number}", vacancy, at=LATER + 1)
+    view = Status(cluster.settings("n1"), is_once=True).read()
+    assert (view.work.vacant[:2], len(view.work.vacant)) == (["primary", "rescued"], RECENT_ROLES + 2)
+    assert [row["role"] for row in view.data["roles"] if row["is_leaderless"]] == ["primary", "rescued"]
+    assert view.data["may_omit_roles"]
+
+
 def count_passes_over_all_names(monkeypatch):
     passes, roles = [], Ledger.roles
 
@@ -181,34 +276,9 @@ def test_http_checks_search_the_old_locks_for_a_vacant_service_only_once(cluster
     assert not passes
 
 
-def as_in_the_last_release(cluster, monkeypatch, nodes):
-    """Make these voters treat the first character of every request as part of a name."""
-    old = [cluster.ledger(node) for node in nodes]
-    requested, irregular = handler._requested_registers, handler._list_roles
-    monkeypatch.setattr(
-        handler,
-        "_requested_registers",
-        lambda ledger, *page: ledger.registers(*page) if ledger in old else requested(ledger, *page),
-    )
-    monkeypatch.setattr(
-        handler,
-        "_list_roles",
-        lambda ledger, query: irregular(
-            ledger, query._replace(after=query.after.strip(names.IRREGULAR_ONLY)) if ledger in old else query
-        ),
-    )
-
-
-@pytest.fixture(params=[(), ("n1",), ("n1", "n2", "n3")], ids=["new voters", "one old voter", "old voters"])
-def mixed(request, cluster, monkeypatch):
-    as_in_the_last_release(cluster, monkeypatch, request.param)
-    cluster.kill("n3")  # so that every quorum has n1
-    return cluster
-
-
 @pytest.mark.parametrize("message_bytes", [codec.RESPONSE_BYTES, 5000, REPLY_BYTES])
-def test_the_status_has_all_work_however_long_ago_it_changed(mixed, message_bytes):
-    mixed.message_bytes = message_bytes
+def test_the_status_has_all_work_however_long_ago_it_changed(cluster, message_bytes):
+    cluster.message_bytes = message_bytes
     in_force = VACANT._replace(slot="1")
     failed = VACANT.filled_by("n1", b"claim--1", slot="7").emptied(b"\xa7ex\x01laim")
     long_name = "z" * 128
@@ -217,16 +287,16 @@ def test_the_status_has_all_work_however_long_ago_it_changed(mixed, message_byte
         "web#2": RECALLED,
         RoleUse(Kind.SERVICE, 2).name("web"): in_force,
         "база": RECALLED,
-        lock_of("база"): RECALLED,
+        lock_of("база"): HELD,
         "report": RECALLED,
         RoleUse(Kind.JOB).name("report"): in_force,
         "unrecorded": failed,
         "migration": VACANT.filled_by(PAUSED, b"claim--1"),
         long_name: HELD,
     }.items():
-        decide(mixed, role, tenure)
+        decide(cluster, role, tenure)
 
-    view = Status(mixed.settings("n2"), is_once=True).read()
+    view = Status(cluster.settings("n2"), is_once=True).read()
     assert [(service.role, service.seats) for service in view.work.services] == [("web", 2)]
     assert {job.role: job.state for job in view.work.jobs} == {"report": "unknown", "unrecorded": "failed"}
     assert view.work.jobs[1].last.exit_code == 1
@@ -256,10 +326,10 @@ def test_the_status_has_vacant_work_among_100_000_names(cluster):
     assert len(work.vacant) == RECENT_ROLES
 
 
-def test_the_status_has_the_locks_that_were_used_last(mixed):
-    decide(mixed, "earlier", RECALLED, at=LATER - 1)
-    decide(mixed, "a-later", RECALLED, at=LATER + 1)
-    vacant = Status(mixed.settings("n2"), is_once=True).read().work.vacant
+def test_the_status_has_the_locks_that_were_used_last(cluster):
+    decide(cluster, "earlier", RECALLED, at=LATER - 1)
+    decide(cluster, "a-later", RECALLED, at=LATER + 1)
+    vacant = Status(cluster.settings("n2"), is_once=True).read().work.vacant
     assert ("a-later" in vacant, "earlier" in vacant) == (True, False)
 
 
@@ -279,15 +349,15 @@ def test_the_status_says_where_to_find_the_older_locks(simulated):
         assert ("`polity roles` lists all" in lines[-1]) == (count > RECENT_ROLES)
 
 
-def test_every_stored_form_of_a_name_is_found(mixed):
+def test_every_stored_form_of_a_name_is_found(cluster):
     decomposed = unicodedata.normalize("NFD", "счёт-старый")
-    decide(mixed, decomposed, HELD)
-    assert mixed.session("n4").name_of("счёт-старый", deadline=Deadline(15)) == decomposed
+    decide(cluster, decomposed, HELD)
+    assert cluster.session("n4").name_of("счёт-старый", deadline=Deadline(15)) == decomposed
 
 
-def test_a_range_has_its_roles(mixed):
-    decide(mixed, "user#2", HELD)
-    seating = seats.read_seats(mixed.session("n2"), "user", ["user", "user#2"], Deadline(15))
+def test_a_range_has_its_roles(cluster):
+    decide(cluster, "user#2", HELD)
+    seating = seats.read_seats(cluster.session("n2"), "user", ["user", "user#2"], Deadline(15))
     assert [seat.tenure for seat in seating.seats] == [VACANT, HELD]
 
 

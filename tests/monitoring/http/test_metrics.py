@@ -105,6 +105,13 @@ def test_generated_role_names_do_not_flood_prometheus(metrics):
     assert found["polity_role_holder_gone", "n3", ROLES[1]["role"]] == 1, "its alarm is needed all the same"
 
 
+def test_no_limit_drops_a_role_without_a_leader(metrics):
+    roles = [{**STATUS["roles"][0], "role": f"lock-{n}"} for n in range(1500)]
+    roles.append({**ROLES[2], "role": "primary", "is_leaderless": True})
+    found = samples(metrics.text(STATUS | {"roles": roles, "may_omit_roles": True}))
+    assert (found["polity_role_term", "", "primary"], found["polity_vacant_roles_omitted",]) == (1, 1)
+
+
 def test_samples_follow_the_roles(metrics):
     def terms(*roles):
         found = samples(metrics.text(STATUS | {"roles": list(roles)}))

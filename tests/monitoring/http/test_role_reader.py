@@ -100,6 +100,33 @@ def test_the_spelling_of_a_name_is_not_looked_up_on_every_read(n1):
     assert took_s[1] < min(took_s[0], took_s[2]) / 1.5
 
 
+def test_a_stream_of_new_locks_causes_no_listing_and_leaves_no_readings(n1):
+    read(n1.reader, "a")
+    for number in range(30):
+        n1.cluster.sleep(0 if number else 10)
+        read(n1.reader, [f"order-{number}", f"invoice-{number}"], ReadPriority.AHEAD)
+    assert "*" not in n1.asked
+    for role in "ab":
+        n1.cluster.session("n1").recall(role)
+    read(n1.reader, "ab", ReadPriority.AHEAD)
+    n1.cluster.sleep(20)
+    read(n1.reader, "c")
+    assert n1.reader.readings.keys() == {"a", "c"}
+
+
+def test_a_long_backlog_of_reads_ahead_is_listed(n1):
+    read(n1.reader, [f"order-{number}" for number in range(101)], ReadPriority.AHEAD)
+    assert n1.asked == ["*"]
+
+
+def test_announced_names_do_not_pile_up(n1):
+    for number in range(2000):
+        n1.view.add_name(f"order-{number}")
+    assert not n1.view._is_outdated
+    n1.view.add_name("one more")
+    assert n1.view._is_outdated
+
+
 def test_one_list_refreshes_all_readings(n1):
     read(n1.reader, "a")
     before = n1.reader.readings["a"]

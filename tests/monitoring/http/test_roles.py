@@ -44,7 +44,7 @@ def clock(monkeypatch):
 @pytest.fixture
 def web(clock):
     """The answers of n1, which holds web."""
-    web = RoleRoute(Reader(), None, SimpleNamespace(node="n1", names={"web"}))
+    web = RoleRoute(Reader(), None, SimpleNamespace(node="n1", names={"web"}, add_name=set().add))
     web.started.set()
     assert answer_after(web, lambda: web._reader.read(clock.now_s, HELD)).status == 200
     return web

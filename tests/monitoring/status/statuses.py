@@ -54,9 +54,11 @@ STATUS = {
             "idle": None,
             "recall": None,
             "is_elected": False,
+            "is_leaderless": False,
         }
         for n in range(500)
     ],
+    "may_omit_roles": False,
     "changes": [],
     "slots": [],
 }

@@ -55,6 +55,24 @@ def test_a_row_shows_live_waiters_and_an_expired_lease(cluster, node):
     assert row["recall"] == "polity recall --holder n1 --term 1 web"
 
 
+def test_without_a_quorum_the_status_has_the_newest_holders_and_only_a_true_time(simulated):
+    cluster = simulated(3)
+    for role in ("moved", "retired", "same"):
+        cluster.session("n1").elect(role)
+    reader = status.Status(cluster.settings("n1"))
+    assert reader.read().data["confirmed"]
+    session = cluster.session("n1")
+    session.transfer("moved", "n2")
+    session.recall("retired")
+    session.forget("retired")
+    session.elect("new")
+    cluster.sleep(60)
+    cluster.kill("n2", "n3")
+    data = reader.read().data
+    assert {row["role"]: row["holder"] for row in data["roles"]} == {"moved": "n2", "new": "n1", "same": "n1"}
+    assert (data["outcome"], data["confirmed"]) == ("no_quorum", None)
+
+
 def test_two_clusters_are_reported_even_without_a_quorum(cluster):
     cluster.bootstrap_another("n4")
     cluster.kill("n2", "n3")

@@ -149,7 +149,11 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("services", "[service]", "the state of each service"),
         Key("jobs", "[job]", "the state of each job"),
         _more("held", "[service]", "other roles with a holder"),
-        _more("vacant", "[text]", "the remaining roles; only the 100 most recently used"),
+        _more(
+            "vacant",
+            "[text]",
+            "the remaining roles, elected ones first, except [old ones](cluster.md#old-role-names)",
+        ),
         Key("drained", "[maintenance]", "the drained nodes"),
         Key("leaving", "[maintenance]", "the running nodes on which `polity leave` was run"),
         Key("paused", "[maintenance]", "the paused roles"),
@@ -326,6 +330,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more(
             "is_elected", "yes/no", "whether the role has a holder without a lease, as after `polity elect`"
         ),
+        _more("is_leaderless", "yes/no", "whether the role is vacant, and had such a holder"),
     ),
     "change": (
         *_ROLE[:3],
@@ -844,8 +849,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
         Key(
             "confirmed",
             "text?",
-            "when a quorum last confirmed `roles`; null if none has since the agent started, so they "
-            "come from the node's ledger",
+            "when a quorum confirmed `roles`; null if some of them come from the node's ledger",
         ),
         Key(
             "electorate",
@@ -859,6 +863,7 @@ HTTP: dict[str, tuple[Key, ...]] = {
             "[held role]",
             "the state of each role, except [old vacant ones](cluster.md#old-role-names)",
         ),
+        _more("may_omit_roles", "yes/no", "whether there may be such old roles"),
         _more("changes", "[change]", "recent changes of holders, newest first, excluding scheduled runs"),
         _more(
             "slots",

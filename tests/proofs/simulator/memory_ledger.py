@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from fnmatch import fnmatchcase
 from math import ceil
 
-from polity_cli.core.consensus import horizon, log_copy, places
+from polity_cli.core.consensus import horizon, log_copy, places, uses
 from polity_cli.core.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.core.consensus.active_roles import is_internal
 from polity_cli.core.consensus.ballot import ZERO
@@ -20,6 +20,12 @@ from polity_cli.core.voter.registers import Snapshot, new_entries
 from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import LedgerError
 from polity_cli.system.clock import boottime_s
+
+
+def _is_in_use(role, tenure):
+    if role.startswith(uses.PREFIX):
+        return uses.is_in_force(tenure) and not fnmatchcase(role, "polity:use:* lock *")
+    return not tenure.is_vacant or (tenure.slot and not tenure.is_forgotten)
 
 
 class MemoryLedger(Ledger):
@@ -58,25 +64,23 @@ class MemoryLedger(Ledger):
         roles = [register for role, register in self._registers.items() if role != VOTER_LIST]
         return any(register.accepted < ballot <= register.promised for register in roles)
 
-    def busy_roles(self):
+    def busy_roles(self, after="", limit=-1):
         held = {role for (role, _, _), entry in self._history.items() if entry.holder}
         chosen = {(role, term) for (role, term, _), entry in self._history.items() if entry.is_chosen}
-        return {
+        found = [
             role
-            for role, (_, _, tenure, _, confirmed) in self.registers(limit=-1)
-            if not tenure.is_vacant
-            or (tenure.slot and not fnmatchcase(role, "polity:use:* lock *"))
+            for role, (_, _, tenure, _, confirmed) in self.registers(after, limit=-1)
+            if _is_in_use(role, tenure)
             or (confirmed.term != tenure.term and (role, tenure.term) not in chosen and role in held)
-        }
+        ]
+        return set(found if limit < 0 else found[:limit])
 
     def recently_vacated(self, limit):
-        vacant = [
-            (register.accepted.round, role)
-            for role, register in self.registers(limit=-1)
-            if register.tenure.is_vacant
-            and not (register.tenure.slot or register.tenure.is_unused or is_internal(role))
-        ]
-        return [role for _, role in sorted(vacant, reverse=True)[:limit]]
+        vacant = {True: [], False: []}
+        for role, (_, accepted, tenure, *_) in self.registers(limit=-1):
+            if tenure.is_vacant and not (tenure.slot or tenure.is_unused or is_internal(role)):
+                vacant[tenure.is_leaderless].append((accepted.round, role))
+        return {role for roles in vacant.values() for _, role in sorted(roles, reverse=True)[:limit]}
 
     def has_batch(self, rounds, size):
         counts = Counter(register.accepted for register in self._registers.values())

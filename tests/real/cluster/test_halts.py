@@ -3,11 +3,12 @@
 import os
 import select
 import signal
+from pathlib import Path
 
 import pytest
 
 from polity_cli.devcluster import wait_for
-from polity_cli.roles.run.run_locks import is_left_behind, paths
+from polity_cli.roles.run.run_locks import file_of_role, is_left_behind, paths
 from tests.cli.on_nodes import bootstrap_with_one_to_spare, run
 from tests.real.cluster.commands import ask, ledger_of
 from tests.real.cluster.runs import end, pid_in, running
@@ -33,6 +34,10 @@ def role(tmp_path):
 def halts_in_status(node, role):
     problems = ask(node, "status").data["work"]["problems"]
     return [each["text"] for each in problems if (each["kind"], each["role"]) == ("halted", role)]
+
+
+def run_file(node, role):
+    return Path(file_of_role(str(node.state_dir), "polity", node.name, role, "run"))
 
 
 def wait_until_printed(process, text):
@@ -123,6 +128,27 @@ def test_a_halt_ends_with_its_term(nodes, role):
     run(failed, "elect", role, code=0)
     assert halts_in_status(other, role) == []
     assert ask(other, "who", role).data["halt"] is None
+
+
+def test_a_halt_is_shown_however_many_others_the_node_has(nodes, role):
+    failed, other, _ = nodes
+    run(failed, "run", role, *HALTING, "false", code=1)
+    for number in range(100):
+        run_file(failed, f"{role}-{number}").write_text(
+            run_file(failed, role).read_text().replace(role, f"{role}-{number}")
+        )
+    assert halts_in_status(other, role)
+    assert ask(other, "who", role).data["halt"]
+
+
+def test_a_lifted_halt_leaves_no_file(nodes, role):
+    failed, other, _ = nodes
+    lifted = f"{role}-lifted"
+    for name in (role, lifted):
+        run(failed, "run", name, *HALTING, "false", code=1)
+    run(other, "recall", lifted, code=0)
+    wait_for(lambda: not run_file(failed, lifted).exists(), TIMEOUT_S, "the agent to delete the halt")
+    assert halts_in_status(other, role)
 
 
 def test_halted_seats_are_shown(nodes, role):

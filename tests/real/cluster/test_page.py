@@ -144,6 +144,50 @@ def text_of(selector):
     return f"document.querySelector({selector!r}).innerText"
 
 
+ROLES = "[...document.querySelectorAll('#roles th')].map((it) => it.innerText)"
+
+
+@pytest.mark.slow
+def test_the_page_agrees_with_the_status(nodes, url, tmp_path):
+    n1, n2, n3 = nodes.nodes
+    halted = [f"upgrade-{number}" for number in range(9)]
+    for role in halted:
+        seats = ("--max", "2") if role == halted[0] else ()
+        assert n2.polity("run", role, *seats, "--keep-on-failure", "--", "false").returncode == 1
+    with n1.serf() as serf, Polity(serf, state_dir=str(n1.state_dir)) as library:
+        for role in ("scheduler", "primary"):
+            library.run_election(role).result()
+        library.run_recall_election("primary").result()
+        for number in range(130):
+            with library.hold(f"invoice-{number}"):
+                pass
+    with Browser(tmp_path / "profile") as browser:
+        browser.open(url)
+        browser.wait_for(f"{cells(halted[-1])}.holder?.endsWith('halted')")
+        assert browser.run(ROLES)[:11] == [*halted, "scheduler", "primary"]
+        assert browser.run(text_of("#roles")).count("halted") == 9
+        assert browser.run("document.querySelector('#omitted').offsetHeight")
+        check_appearance(browser, tmp_path / "halts")
+        browser.run("document.querySelector('#filter').value = 'halted'; showRoles()")
+        assert browser.run(ROLES) == halted
+
+        n3.kill()
+        browser.wait_for(f"{text_of('#state')}.includes('polity voters remove')")
+        codes = browser.run("[...document.querySelectorAll('#state code')].map((it) => it.innerText)")
+        assert "polity voters remove n3" in codes
+        for command in dict.fromkeys(codes):
+            done = n1.polity(*shlex.split(command)[1:])
+            assert done.returncode == 0, (command, done.stderr)
+
+        browser.open("about:blank")
+        assert ask(n1, "transfer", "scheduler", "--to", "n2").code == OK
+        n2.pause()
+        browser.open(url)
+        browser.wait_for(f"{text_of('#headline')} == 'n1 cannot reach a quorum.'")
+        assert browser.run(cells("scheduler"))["holder"].startswith("n2")
+        assert "come from the local records of n1" in browser.run(text_of("#detail"))
+
+
 @pytest.mark.release
 def test_the_page_shows_the_current_state_and_the_next_step(cluster, tmp_path):
     db1, db2, db3 = (nodes := cluster(3, **OPTIONS)).nodes

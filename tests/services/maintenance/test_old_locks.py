@@ -99,12 +99,13 @@ def test_the_drain_for_a_new_token_receives_no_old_lock(aged, monkeypatch):
 
 
 def test_vacant_roles_stay_listed_if_work_may_depend_on_them(aged):
-    roles = dict.fromkeys(["web", "web#2", "db", lock_of("db"), "stopping"], RECALLED)
+    roles = dict.fromkeys(["web", "web#2", lock_of("web#2"), "db", lock_of("db"), "stopping"], RECALLED)
     roles |= {SERVICE_RECORD: IN_FORCE, "report": HELD}
     for role, tenure in roles.items():
         decide(aged, role, tenure)
     for ledger in aged.ledgers():
-        handler.handle(ledger, m.Renew(b"attempt1", POLITY, 1, "stopping", "n1", 1, 60))
+        for name in ("stopping", lock_of("db")):
+            handler.handle(ledger, m.Renew(b"attempt1", POLITY, 1, name, "n1", 1, 60))
     assert read(aged) == roles
 
 

@@ -9,10 +9,12 @@ const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
 const WIDTHS = { services: [5, 5, 5, 5, 7.5], jobs: [5, 5, 5, 5, 7.5], roles: [5, 5, 4, 2, 3.5, 7.5] }; // of the columns
 const PAUSED = "(paused)";
+const COMMAND_STATES = ["halted", "suspended"]; // problems that take the place of a state, as in `polity status`
 const STATES = { crashing: "keeps failing", cut_off: "interrupted", overrun: "running too long" };
 
 const $ = (id) => document.getElementById(id);
 let state = null; // the latest response
+let problemsByRole = new Map(); // of that response
 let receivedAt = 0; // by this browser's clock, which may differ from the agent's
 let isUnreachable = false; // the latest request has failed
 let isWaiting = false; // a request is in progress
@@ -71,12 +73,23 @@ function duration(start, end) {
 // shard-2 comes before shard-10.
 const byName = new Intl.Collator("en", { numeric: true }).compare;
 
+function grouped(items, keyOf) {
+  const groups = new Map();
+  for (const item of items) {
+    if (!groups.has(keyOf(item))) groups.set(keyOf(item), []);
+    groups.get(keyOf(item)).push(item);
+  }
+  return groups;
+}
+
+const roleOf = (seat) => seat.replace(/#\d+$/, ""); // web#2 is a seat of web
 const isGone = (row) => ![null, PAUSED].includes(row.holder) && !["alive", "leaving"].includes(row.holder_status);
 const isIdle = (row) => Boolean(row.idle);
 // Without a quorum no holder is flagged as down, because this node may be the one that is partitioned.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
-const problemsOf = (role) => (state.work?.problems ?? []).filter((one) => one.role === role);
+const problemsOf = (role) => problemsByRole.get(role) ?? [];
 const hasError = (row) => problemsOf(row.role).some((one) => one.level === "error");
+const commandState = (problems) => problems.find(({ kind }) => COMMAND_STATES.includes(kind))?.kind;
 const cannotWrite = (voter) => voter.can_write === false;
 // The wall clock also advances while this computer sleeps.
 const isOverdue = () => Boolean(state) && Math.abs(Date.now() - receivedAt) > CURRENT_MS;
@@ -90,8 +103,7 @@ const addressOf = (node) => (node !== null && Object.hasOwn(state.addresses ?? {
 function ageOfRoles() {
   if (!state.roles.length) return "";
   if (!state.confirmed) return `The roles below come from the local records of ${state.node}, and may be out of date.`;
-  const cause = state.outcome === "no_quorum" ? ", when a quorum was last reached" : "";
-  return `The roles below are as they were at ${when(new Date(state.confirmed))}${cause}.`;
+  return `The roles below are as they were at ${when(new Date(state.confirmed))}.`;
 }
 
 // The summary for a node without a quorum. It cannot tell whether the others are down, or it is cut off from them.
@@ -249,11 +261,12 @@ function tableRow(id, { role, causes = [], seats }, cells) {
 const isHeld = (seat) => ![null, PAUSED].includes(seat.holder);
 const holderOf = (seat) => [named(seat.holder), ...address(seat.address), seat.needsHelp && make("span", "accent", trouble(seat))];
 function stateName(work) {
+  if (work.commandState) return work.commandState;
   if (work.stopping_on) return "stopping";
   if (work.is_stopped) return "stopped";
   return STATES[work.state] ?? work.state;
 }
-const stateOf = (work) => line(work.hasError ? "accent" : "", stateName(work));
+const stateOf = (work) => line(work.hasError || work.commandState ? "accent" : "", stateName(work));
 
 function serviceRow(service) {
   const held = service.seats.filter(isHeld);
@@ -291,7 +304,7 @@ function roleRow(row) {
   const holder = isHeld(row) ? holderOf(row) : [make("span", "soft", row.holder === PAUSED ? "paused" : "vacant")];
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
   return tableRow("roles", { role: row.role, seats: [row] }, [
-    cell("holder", ...holder),
+    cell("holder", ...holder, row.commandState && make("span", "accent", row.commandState)),
     cell("waiting", ...queue(row.waiting ?? [])),
     cell("term", `${row.term}`),
     cell("since soft", time(row.since)),
@@ -300,13 +313,15 @@ function roleRow(row) {
 }
 
 // A role with what its row needs from the rest of the state.
-function withDetails(row) {
-  const run = state.slots.find((one) => one.role === row.role && one.term === row.term && one.fate === "running");
+function withDetails(row, runs) {
+  const run = runs.get(row.role)?.find((one) => one.term === row.term && one.fate === "running");
+  const problems = [...problemsOf(row.role), ...problemsOf(roleOf(row.role))];
   return {
     ...row,
     address: addressOf(row.holder),
     slot: run?.slot,
     needsHelp: needsHelp(row),
+    commandState: commandState(problems.filter((one) => one.node === row.holder)),
     recall: isCurrent() ? row.recall : null,
   };
 }
@@ -367,13 +382,9 @@ function show(id, data, makeItem) {
 }
 
 function runsByRole() {
-  const runs = new Map();
   const gone = new Set(state.roles.filter((row) => needsHelp(row) && isGone(row)).map((row) => row.role));
-  for (const run of state.slots) {
-    const isNodeGone = run.fate === "running" && gone.has(run.role);
-    runs.set(run.role, [...(runs.get(run.role) ?? []), { ...run, isNodeGone }]);
-  }
-  return runs;
+  const runs = state.slots.map((run) => ({ ...run, isNodeGone: run.fate === "running" && gone.has(run.role) }));
+  return grouped(runs, (run) => run.role);
 }
 
 // Without a quorum the status has no `work`, so services and jobs are listed among the other roles.
@@ -385,13 +396,14 @@ function tables(runs) {
     runs: runs.get(work.role) ?? [],
     causes: problemsOf(work.role),
     hasError: hasError(work),
+    commandState: commandState(problemsOf(work.role)),
   });
   const [services, jobs] = [state.work?.services ?? [], state.work?.jobs ?? []].map((found) => found.map(detailed));
   const byRole = new Map([...services, ...jobs].map((work) => [work.role, work]));
   const others = [];
   for (const row of state.roles) {
-    const work = byRole.get(row.role) ?? byRole.get(row.role.replace(/#\d+$/, "")); // web#2 is a seat of web
-    (work?.seats ?? others).push(withDetails(row));
+    const work = byRole.get(row.role) ?? byRole.get(roleOf(row.role));
+    (work?.seats ?? others).push(withDetails(row, runs));
   }
   return [["services", services, serviceRow], ["jobs", jobs, jobRow], ["roles", others, roleRow]];
 }
@@ -399,7 +411,7 @@ function tables(runs) {
 // Names the last table after its rows. A vacant role could be of any kind, and so could any role without a quorum.
 function rolesTitle(rows, isOnlyTable) {
   const held = rows.filter(isHeld);
-  const elected = held.filter((row) => row.is_elected).length;
+  const elected = held.filter((row) => row.is_elected && !row.commandState).length;
   if (elected && elected === rows.length) return "Elected roles";
   if (elected && elected < held.length && state.work) return "Elected roles and locks";
   return isOnlyTable ? "Roles" : "Other roles";
@@ -417,15 +429,23 @@ function hideEmptyColumns(id) {
   table.style.setProperty("--columns", widths.map((width) => `minmax(0, ${width}fr)`).join(" "));
 }
 
+// Rows that need attention come first, and vacant locks last, because a table shows only its first rows.
+function rank(row) {
+  if (row.hasError || row.needsHelp) return 0;
+  if (row.commandState || row.causes?.length) return 1;
+  if (row.holder !== null) return 2;
+  return row.is_leaderless ? 3 : 4;
+}
+
 function showRoles() {
   const wanted = $("filter").value.trim().toLowerCase();
   const nodesOf = (row) => (row.seats ?? [row]).flatMap((seat) => [seat.holder ?? "vacant", ...(seat.waiting ?? [])]);
-  const matches = (row) => [row.role, ...nodesOf(row), ...(row.members ?? []), row.last?.node].join("\n").toLowerCase().includes(wanted);
-  const urgency = (row) => (row.hasError || row.needsHelp ? 2 : row.causes?.length ? 1 : 0);
+  const wordsOf = (row) => [row.role, ...nodesOf(row), ...(row.members ?? []), row.last?.node, row.commandState];
+  const matches = (row) => wordsOf(row).join("\n").toLowerCase().includes(wanted);
   const runs = runsByRole();
   let [total, found, isLong] = [0, 0, false];
   for (const [id, all, makeRow] of tables(runs)) {
-    const rows = all.filter(matches).sort((a, b) => urgency(b) - urgency(a) || byName(a.role, b.role));
+    const rows = all.filter(matches).sort((a, b) => rank(a) - rank(b) || byName(a.role, b.role));
     $(id).closest("section").hidden = !show(id, showsAll ? rows : rows.slice(0, FIRST_ROLES), makeRow);
     hideEmptyColumns(id);
     if (id === "roles") $("roles-title").textContent = rolesTitle(all, !total);
@@ -436,6 +456,7 @@ function showRoles() {
   $("filter").hidden = total <= FIRST_ROLES / 2 && !wanted;
   $("count").textContent = wanted ? `${found} of ${total}` : total > FIRST_ROLES / 2 ? `${total} roles` : "";
   $("all").hidden = !isLong;
+  $("omitted").hidden = !state.may_omit_roles;
   $("all").textContent = `Show all ${found}`;
   if (!total) $("count").replaceChildren(...withCommands("No roles yet. `polity elect ROLE` creates one, as does adding a job or a service."));
   const jobs = state.work?.jobs ?? [];
@@ -485,6 +506,7 @@ async function update() {
     const response = await fetch("status", { cache: "no-store", signal: AbortSignal.timeout?.(TIMEOUT_MS) });
     if (!response.ok) throw new Error(response.statusText);
     state = await response.json();
+    problemsByRole = grouped(state.work?.problems ?? [], (one) => one.role);
     receivedAt = Date.now();
     isUnreachable = false;
   } catch {
