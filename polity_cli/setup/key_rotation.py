@@ -100,8 +100,9 @@ def _check_nodes(states: Mapping[str, KeyringState], down: list[str], allows_unv
         (
             [node for node, state in unverified.items() if not state.is_known],
             "polity cannot check whether these nodes would save it",
-            "that check needs an up-to-date `polity agent` that runs as root or as Serf's user. If you are "
-            "sure that Serf has a keyring_file and an RPC token there, add --allow-unverified",
+            "a node can be checked only if its `polity agent` is up to date and runs as root or as the "
+            "user of Serf. If you are sure that Serf has a keyring_file and an RPC token there, add "
+            "--allow-unverified",
         ),
     ]
     if found := [(f"{cause}: {', '.join(nodes)}", hint) for nodes, cause, hint in obstacles if nodes]:
