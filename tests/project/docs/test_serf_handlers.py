@@ -63,7 +63,8 @@ class Node:
         command = entry.partition("=")[2].replace("/var/log", str(self.home))
         return self.run(command.replace("/usr/local/bin", str(self.bin)), payload, SERF_EVENT="any")
 
-    def catch_up(self):
+    def update_backends(self):
+        self.install("sleep", "")
         return self.run(f"{self.bin}/on-members", HOME=str(self.home))
 
     def log(self):
@@ -108,7 +109,7 @@ def test_only_the_holder_acts(node, status):
     error = "on-purge: giving up, because the election or purge-cache exited with status 5\n"
     assert node.run(f"{node.bin}/on-purge") == ((0, "", "") if status == 3 else (1, "", error))
     error = "on-members: the election failed, so this node did not update the backends\n"
-    assert node.catch_up() == ((0, "", "") if status == 3 else (1, "", error))
+    assert node.update_backends() == ((0, "", "") if status == 3 else (1, "", error))
 
 
 @pytest.mark.parametrize(
@@ -148,30 +149,46 @@ def test_purges_do_not_overlap(node):
     node.wait_for_log("start\nend\nstart\nend\n")
 
 
-def test_a_purge_that_waits_long_for_the_lock_is_logged_and_not_lost(node):
+@pytest.mark.parametrize(
+    ("name", "script", "output"), [("purge", "purge-cache", "purged"), ("members", "set-backends", BACKENDS)]
+)
+def test_an_event_that_waits_long_for_the_lock_is_logged_and_not_lost(node, name, script, output):
     node.install("flock", f'[ "$1" != --wait ] || set -- --wait 0 9; exec {shutil.which("flock")} "$@"')
-    with (node.bin / "on-purge").open() as handler:
+    with (node.bin / f"on-{name}").open() as handler:
         fcntl.flock(handler, fcntl.LOCK_EX)
-        node.send("purge")
-        node.wait_for_log("check whether purge-cache is stuck")
-        assert "purged" not in node.log()
-    node.wait_for_log("purged")
+        node.send(name)
+        node.wait_for_log(f"check whether {script} is stuck")
+        assert output not in node.log()
+    node.wait_for_log(output)
+
+
+@pytest.mark.parametrize("status", [3, 5])
+def test_the_backends_are_updated_once_a_holder_that_has_left_is_replaced(node, status):
+    node.install("sleep", f"echo $1 >>{node.home}/slept")
+    is_replaced = f"[ $(($(paste -s -d + {node.home}/slept))) -gt 60 ]"
+    node.install("polity", f"{is_replaced} || exit {status}\n{PROGRAMS['polity']}")
+    assert node.run(f"{node.bin}/on-members") == (0, BACKENDS, "")
+
+
+def test_set_backends_is_repeated_until_it_succeeds(node):
+    node.install("set-backends", f"cat; ! mkdir {node.home}/failed 2>/dev/null")
+    assert node.update_backends() == (0, 2 * BACKENDS, "")
 
 
 def test_a_holder_whose_serf_has_not_joined_yet_removes_no_backend(node):
     node.install("polity", "[ $1 = elect ] || echo web1 10.0.0.1")
-    assert node.catch_up() == (0, "", "")
+    assert node.update_backends() == (0, "", "")
 
 
 def test_an_error_of_serf_is_logged_and_changes_nothing(node):
     node.install("polity", "[ $1 = elect ] || { echo no token >&2; exit 7; }")
-    error = "no token\non-members: polity members failed, so this node did not update the backends\n"
-    assert node.catch_up() == (1, "", error)
+    error = 5 * "no token\n" + "on-members: polity members failed, so this node did not update the backends\n"
+    assert node.update_backends() == (1, "", error)
 
 
 def test_a_failure_of_set_backends_is_logged(node):
     node.install("set-backends", "exit 9")
-    assert node.catch_up() == (1, "", "on-members: set-backends exited with status 9\n")
+    assert node.update_backends() == (1, "", "on-members: set-backends exited with status 9\n")
 
 
 def test_updates_of_the_backends_do_not_overlap(node):
@@ -191,7 +208,7 @@ def test_a_replay_of_many_events_starts_one_polity_at_a_time(node):
 
 def test_a_daemon_that_set_backends_starts_does_not_keep_the_lock(node):
     node.install("set-backends", "readlink /proc/$$/fd/*; true")
-    status, open_files, _ = node.catch_up()
+    status, open_files, _ = node.update_backends()
     assert (status, "set-backends" in open_files, "on-members" in open_files) == (0, True, False)
 
 

@@ -19,7 +19,7 @@ GUIDE = (ROOT / "docs/guides/elections.md").read_text()
 TOKEN_RECIPE = f"export {SERF_ENV}\n{blocks('guides/elections', 'sh')[0]}"
 SCRIPTS = {
     "purge-cache": 'echo "$(hostname) $HOME" >>/run/shared/purges',
-    "set-backends": 'echo $(cut -d" " -f1 | sort) >>/run/shared/backends; echo "$BY" >>/run/shared/callers',
+    "set-backends": 'echo $(cut -d" " -f1 | sort) >>/run/shared/backends',
     "show-version": "echo 2.1",
     "run-deploy": """
         echo "start $1 $(hostname)" >>/run/shared/deployments
@@ -54,7 +54,6 @@ class SerfAsRoot:
     bin = "/usr/local/bin"
     config = "/etc/serf/node.json"
     log = "/var/log/serf-handlers.log"
-    cron_entry = re.findall(r"^\* .*", section("When a member fails"), re.MULTILINE)[0]
 
     def set_up(self, host):
         host.do(as_ops(TOKEN_RECIPE))
@@ -114,7 +113,6 @@ class SerfAsPipxUser(SerfAsRoot):
     bin = f"{HOME}/.local/bin"
     config = f"{HOME}/serf/node.json"
     log = f"{HOME}/serf-handlers.log"
-    cron_entry = re.findall(r"^\* .*", section("When a member fails"), re.MULTILINE)[1]
 
     def set_up(self, host):
         host.do("rm /usr/local/bin/polity")
@@ -139,7 +137,7 @@ class SerfAsPipxUser(SerfAsRoot):
 
 
 class Cluster:
-    """Three hosts with all handlers and the cron entry, whose scripts record their calls."""
+    """Three hosts with all handlers, whose scripts record their calls."""
 
     def __init__(self, site, way):
         self.site = site
@@ -166,15 +164,12 @@ class Cluster:
         for name, text in SCRIPTS.items():
             host.install(f"{self.way.bin}/{name}", f"#!/bin/sh\n{text}\n", mode=0o755)
         self.way.install_handlers(host)
-        crontab = shlex.quote(f"BY=cron\n{self.way.cron_entry}")
-        host.do(f"echo {crontab} | crontab -u {self.way.user} -")
         self.start(host)
 
     def start(self, host):
         self.way.start_serf(host)
         wait_for_serf(host)
         self.way.start_agent(host)
-        host.do("systemctl start cron")
 
     def polity(self, host, words):
         return host.do(as_ops(f"{SERF_ENV} POLITY_CONFIG=/dev/null polity {words}")).strip()
@@ -276,12 +271,11 @@ def test_the_handlers_work_when_installed_as_the_guide_says(site_of, way):
     cluster.wait_until_idle()
     assert cluster.daemons_running() == [True, True, True]
 
-    # The holder's Serf exits without leaving. Its agent keeps the role at first, so only cron can remove it.
+    # The holder's Serf exits without leaving. Its agent keeps the role at first, so only a retry removes it.
     cluster.wait_for_backends(site.hosts)
     holder, others = cluster.holder_and_others()
     way.terminate_serf(holder)
     cluster.wait_for_backends(others, 240)
-    cluster.wait(lambda: "cron" in cluster.lines("callers"), "cron's call")
     way.start_serf(holder)
     cluster.wait_for_backends(site.hosts)
 
