@@ -361,6 +361,7 @@ class NodeAgent:
                 self._features.topics(),
                 self._rescue_follower.topics,
                 self._log_copier.topics,
+                self._member_watch.topics,
                 departures,
                 former_ledger_topics(self._settings, node),
             ),

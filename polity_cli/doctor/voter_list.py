@@ -22,7 +22,7 @@ from polity_cli.core.membership.bootstrap import (
 from polity_cli.core.membership.fault_tolerance import fault_tolerance_hint
 from polity_cli.core.membership.quorum_health import QuorumHealth, quorum_health
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.census import find_untagged_members, minority_error
+from polity_cli.core.operations.census import MemberCensus
 from polity_cli.core.operations.existing_cluster import find_existing_cluster
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.operations.starting_agents import MIN_VOTERS
@@ -145,8 +145,9 @@ def _explain_missing_list(session: Session, members: Sequence[Node]) -> Finding:
         failure = bootstrap_error(blocked, status, session.namespace)
         return Finding("electorate", FAIL, str(failure), failure.hint)
     if len(future_voters(members)) >= max(expected_voters(members), MIN_VOTERS):
-        untagged = find_untagged_members(session, Deadline(_TIMEOUT_S))
-        minority = minority_error(session.members(), untagged, session.namespace)
+        census = MemberCensus(session)
+        census.take(Deadline(_TIMEOUT_S))
+        minority = census.minority_error(session.members())
         if minority and own_voter.voter_list(session) is None:
             return Finding("electorate", FAIL, str(minority), minority.hint)
     advice = "to bootstrap it, run `polity found`"

@@ -11,7 +11,7 @@ from polity_cli.core.consensus.quorum import QuorumRule, SimpleMajority
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.operations.bootstrap import bootstrap_with, known_record, record_of_others
-from polity_cli.core.operations.census import find_untagged_members, minority_error
+from polity_cli.core.operations.census import MemberCensus
 from polity_cli.core.operations.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.core.operations.unfinished_bootstrap import predict_failure
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
@@ -75,7 +75,9 @@ def bootstrap_cluster(
             break
     if (known := existing()) is not None:
         return known, False
-    untagged = find_untagged_members(session, deadline.within(deadline.left_s() / 2)) if automatic else ()
+    census = MemberCensus(session)
+    if automatic:
+        census.take(deadline.within(deadline.left_s() / 2))
     # Another node may have bootstrapped the cluster meanwhile, and more tags may have arrived.
     if (known := known_record(session)) is not None:
         return known, False
@@ -87,7 +89,7 @@ def bootstrap_cluster(
     rule = rule or rule_for(len(candidates))
     if refusal := too_many_voters_error(members, session.namespace):
         raise refusal
-    if automatic and (minority := minority_error(members, untagged, session.namespace)):
+    if automatic and (minority := census.minority_error(members)):
         raise minority
     # Every candidate takes part, because two bootstraps exclude each other only if their voters overlap.
     names = [node.name for node in candidates]

@@ -9,6 +9,8 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.operations.census import MEMBER_COUNT
+from polity_cli.core.transport.questions import Body, Topic
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_snapshot import SnapshotClient
 from polity_cli.serf.member_status import MemberStatus
@@ -64,6 +66,14 @@ class MemberWatch:
         self._expects_until_s = -inf
         self._full_poll_at_s = -inf
         self._wakeup = Wakeup()
+
+    @property
+    def topics(self) -> dict[str, Topic]:
+        return {MEMBER_COUNT: Topic(self._answer_count)}
+
+    def _answer_count(self, request: Body) -> Body:
+        """Answer from the latest poll. Before a bootstrap, every poll reads all members."""
+        return {"count": sum(member.status != MemberStatus.LEFT for member in self._members.values())}
 
     def expect_change(self) -> None:
         """Poll more often for a few seconds. This may be called from any thread."""

@@ -7,7 +7,7 @@ from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.messages import Prepare
 from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join
 from polity_cli.core.membership.bootstrap import bootstrap_cluster
-from polity_cli.core.operations.census import find_untagged_members
+from polity_cli.core.operations.census import MEMBER_COUNT, MemberCensus
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import BadInput, FoundingRefused
 from polity_cli.system.clock import Deadline
@@ -37,6 +37,12 @@ def bootstrap(group, timeout_s=15):
     return bootstrap_or_join(group.session("n1"), deadline=Deadline(timeout_s))[0].current.n
 
 
+def find_untagged_members(session, deadline):
+    census = MemberCensus(session)
+    census.take(deadline)
+    return census.untagged
+
+
 @pytest.mark.parametrize(("size", "voters"), [(3, 3), (5, 3), (36, 36), (36, 19)])
 def test_no_ping_is_sent_if_most_members_have_the_tag(fleet, size, voters):
     group = fleet(size, voters=voters)
@@ -61,6 +67,41 @@ def test_half_of_the_members_are_too_few_except_for_an_operator(fleet, size, sta
     assert len(group.pings) == pings
     assert not any(isinstance(message, Prepare) for message in group.sent)
     assert bootstrap_cluster(group.session("n1"), deadline=Deadline(15))[1]
+
+
+@pytest.mark.parametrize("count", [6, 7])
+def test_the_largest_member_list_among_the_participants_counts(fleet, count):
+    group = fleet(3)
+    group.answers = {("n2", MEMBER_COUNT): {"count": 4}, ("n3", MEMBER_COUNT): {"count": count}}
+    unknown = count - 3
+    text = f"{unknown} of Serf's {count} members .*: {unknown} that `serf members` lists on n3, but not here"
+    with pytest.raises(FoundingRefused, match=text):
+        bootstrap(group)
+    assert not any(isinstance(message, Prepare) for message in group.sent)
+    assert bootstrap_cluster(group.session("n1"), deadline=Deadline(15))[1]
+
+
+def test_untagged_members_make_up_for_a_larger_list(fleet):
+    group = fleet(5)
+    group.answers = {("n2", MEMBER_COUNT): {"count": 9}}
+    assert (bootstrap(group), group.pings) == (3, ["n1"])
+
+
+def test_a_participant_whose_tag_arrives_during_a_ping_is_asked_too(fleet):
+    group = fleet(6, *["alive"] * 3)
+    group.answers = {("n4", MEMBER_COUNT): {"count": 8}}
+    group.at(0.3, group.tags.pop, "n4")
+    group.at(0.3, group.down.discard, "n4")
+    with pytest.raises(FoundingRefused, match="lists on n4"):
+        bootstrap(group)
+
+
+@pytest.mark.parametrize("answer", [{}, {"count": "many"}, {"count": 5}])
+def test_a_participant_without_a_list_twice_as_large_prevents_nothing(fleet, answer):
+    group = fleet(3)
+    group.answers = {("n2", MEMBER_COUNT): answer}
+    group.closed_ports = {"n3"}
+    assert bootstrap(group) == 3
 
 
 def test_members_that_have_left_do_not_count(fleet):
@@ -124,3 +165,22 @@ def test_an_election_and_doctor_report_the_failed_half_until_a_member_is_removed
     with first.serf() as serf:
         serf.force_leave(others[0].name, prune=True)
     ok(ask(first, "elect", "primary", "--wait", "--timeout", "60"))
+
+
+@pytest.mark.slow
+def test_a_new_node_goes_by_the_failed_members_that_only_the_others_list(cluster):
+    nodes = cluster(2, voters="agent")
+    others = [nodes.add_node(voters="none") for _ in range(4)]
+    nodes.wait_converged()
+    for node in others:
+        node.kill()
+    for node in nodes.nodes[:2]:
+        wait_for(lambda node=node: list(node.members().values()).count("failed") == 4, 90, "the failures")
+    new = nodes.add_node(voters="agent")
+    refusal = "4 that `serf members` lists on n1, but not here"
+    wait_for(lambda: refusal in new.polity("doctor").stdout, 60, "the doctor to report the missing members")
+    assert refusal in ask(new, "elect", "primary").data["error"]
+    with new.serf() as serf:
+        for node in others:
+            serf.force_leave(node.name, prune=True)
+    ok(ask(new, "elect", "primary", "--wait", "--timeout", "60"))

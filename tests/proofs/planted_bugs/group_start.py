@@ -6,9 +6,9 @@ from typing import ClassVar
 
 from polity_cli.core.client import large_groups, records
 from polity_cli.core.election import steps
-from polity_cli.core.membership import bootstrap, bootstrapper, reconcile
+from polity_cli.core.membership import bootstrapper, reconcile
+from polity_cli.core.membership.member_watch import MemberWatch
 from polity_cli.core.operations import census
-from polity_cli.core.transport.port import Node
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs import bootstraps
 from tests.proofs.planted_bugs.checks import Finding
@@ -91,24 +91,34 @@ def the_voters_skip_the_newcomers_too(patch):
 @bug(GroupStart("GS5", simulation.partitioned))
 def a_bootstrap_ignores_failed_members(patch):
     patch.setattr(census, "_counted", lambda members: [node for node in members if node.status == "alive"])
+    an_agent_reports_only_its_live_members(patch)
 
 
 @bug(GroupStart("GS5", simulation.partitioned))
 def half_of_the_members_may_bootstrap(patch):
-    shipped = census._is_majority
+    shipped = census.MemberCensus._total
+    patch.setattr(census.MemberCensus, "_total", lambda self, members: shipped(self, members) - 1)
 
-    def is_half(members, untagged):
-        return shipped([*members, Node("extra", "alive", True)], untagged)
 
-    patch.setattr(census, "_is_majority", is_half)
+@bug(GroupStart("GS5", simulation.restarts_behind_a_partition))
+def a_bootstrap_goes_by_its_own_member_list(patch):
+    patch.setattr(census.MemberCensus, "_ask_participants", lambda *_: None)
+
+
+@bug(GroupStart("GS5", simulation.restarts_behind_a_partition))
+def an_agent_reports_only_its_live_members(patch):
+    def count_alive(watch, request):
+        return {"count": sum(member.status == "alive" for member in watch._members.values())}
+
+    patch.setattr(MemberWatch, "_answer_count", count_alive)
 
 
 @bug(GroupStart("GS5", simulation.late_tags))
 def a_bootstrap_trusts_the_tags_in_the_member_list(patch):
-    def listed(session, deadline):
-        return {node.name for node in session.members() if node.status == "alive"}
+    def take(self, deadline):
+        self.untagged = {node.name for node in self._session.members() if node.status == "alive"}
 
-    patch.setattr(bootstrap, "find_untagged_members", listed)
+    patch.setattr(census.MemberCensus, "take", take)
 
 
 @bug(GroupStart("GS6", simulation.three_agents))

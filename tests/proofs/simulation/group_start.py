@@ -6,7 +6,7 @@ Each node sees the tags of each other node with a delay of its own. Messages are
     GS2  only a few nodes ever send messages to most of the others
     GS3  elections on all nodes have one winner, whenever they begin
     GS4  a new node joins neither of two working clusters, and the voters notice one that no tag shows
-    GS5  with `--expect 3`, neither a partition nor late tags lead to two clusters
+    GS5  with `--expect 3`, no partition, restart of Serf behind it or late tag leads to two clusters
     GS6  three agents bootstrap among members without polity, even if some of those have failed
 """
 
@@ -17,20 +17,25 @@ from collections import defaultdict
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from itertools import product
+from types import SimpleNamespace
 
 import pytest
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.first_list import AUTOMATIC_SUFFIX
 from polity_cli.core.client.local import entered_record
+from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.messages import AskEnd
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import VOTER_LIST
 from polity_cli.core.membership.bootstrapper import Bootstrapper
 from polity_cli.core.membership.maintainer import MembershipMaintainer
+from polity_cli.core.membership.member_watch import MemberWatch
+from polity_cli.core.operations.census import MEMBER_COUNT
 from polity_cli.core.operations.voter_list import fetch_voter_list
 from polity_cli.core.transport.port import Node
+from polity_cli.core.transport.questions import QUESTION, decode
 from polity_cli.core.transport.spares import NO_CLUSTER, cluster_label
 from polity_cli.core.voter import handler
 from polity_cli.errors import PolityError, TwoPolities
@@ -72,7 +77,8 @@ class _GroupPort(ProcessPort):
 class _Group(SessionCluster):
     """Serf runs on all nodes. The tags of those in `unlabelled` never show their cluster.
 
-    `unreachable` and `suspected` hold pairs of nodes. In the second, Serf has noticed that.
+    `unreachable` and `suspected` hold pairs of nodes. In the second, Serf has noticed that. The Serf of the
+    `restarted` nodes does not list the members that it cannot reach.
     """
 
     def __init__(self, patch, folder, stack, seed):
@@ -83,6 +89,7 @@ class _Group(SessionCluster):
         self.expect = len(NODES) // 2 + 1
         self.unlabelled = set()
         self.unreachable, self.suspected = set(), set()
+        self.restarted = set()
         self.contacts = defaultdict(set)
         self.threads = defaultdict(list)
         self._stack = stack
@@ -90,7 +97,8 @@ class _Group(SessionCluster):
         self._delays_s = {(a, b): self.chance.uniform(0, 1) * (a != b) for a in NODES for b in NODES}
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _GroupPort(self, serf.node))
         patch.setattr(Client.dialer, "send_to_agents", self._send_to_agents)
-        patch.setattr("polity_cli.core.client.session.Session.agent_nodes", lambda _: set())
+        patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
+        patch.setattr(Session, "agent_nodes", lambda it: {node.name for node in it.members() if node.votes})
         self._update_tags()
 
     def _update_tags(self):
@@ -110,6 +118,8 @@ class _Group(SessionCluster):
     def members_seen_by(self, observer):
         members = []
         for node, versions in self._tags.items():
+            if observer in self.restarted and (observer, node) in self.unreachable:
+                continue
             seen_s = self.now_s - self._delays_s[observer, node]
             member = next(tags for set_s, tags in versions if set_s <= seen_s)
             status = "failed" if (observer, node) in self.suspected else self.status.get(node, "alive")
@@ -130,10 +140,21 @@ class _Group(SessionCluster):
         current().sleep(seconds)
 
     def _send_to_agents(self, settings, serf, agent, nodes, message, deadline):
-        self.contacts[serf.node].update(nodes)
-        silent = {node for node in nodes if node in self.down or (serf.node, node) in self.unreachable}
-        for node in sorted(set(nodes) - silent):
+        for node in self._connect(serf.node, nodes, deadline):
             yield node, handler.answer(self.ledger(node), message)
+
+    def _ask_agents(self, settings, serf, agent, nodes, message, deadline):
+        if decode(message.removeprefix(QUESTION))["topic"] != MEMBER_COUNT:
+            return
+        for node in self._connect(serf.node, nodes, deadline):
+            watch = MemberWatch(lambda: None, lambda changes: None)
+            watch.poll(SimpleNamespace(members=partial(self.members_seen_by, node)), node)
+            yield node, watch.topics[MEMBER_COUNT].answer({})
+
+    def _connect(self, source, nodes, deadline):
+        self.contacts[source].update(nodes)
+        silent = {node for node in nodes if node in self.down or (source, node) in self.unreachable}
+        yield from sorted(set(nodes) - silent)
         if silent:
             current().sleep(deadline.left_s())
 
@@ -336,6 +357,18 @@ def partitioned(group, seed):
     group.check_settles(NODES, coordinators=len(NODES))
 
 
+def restarts_behind_a_partition(group, seed):
+    """On the smaller side, only the last agent by name still lists the other side."""
+    these, those = _start_two_sides(group, (3, 7)[seed % 2])
+    group.faults = (Cut(these, those), *group.faults)
+    group.unreachable = group.suspected = _pairs(these, those)
+    group.restarted = set(sorted(these)[:-1])
+    _check_one_cluster_at_most(group)
+    group.run_on(these, _elect)
+    if any(map(group.record_on, these)):
+        raise Violation("GS5: an election has bootstrapped a cluster on the smaller side")
+
+
 def late_tags(group, seed):
     these, those = _start_two_sides(group, (10, 3)[seed % 2])
     _check_one_cluster_at_most(group)
@@ -364,6 +397,7 @@ SCENARIOS = (
     failed_coordinator,
     second_cluster,
     partitioned,
+    restarts_behind_a_partition,
     late_tags,
     three_agents,
 )
