@@ -16,7 +16,9 @@ from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import Deadline
 
 
-def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline) -> None:
+def record(
+    session: Session, role: str, use: RoleUse, won: Tenure, deadline: Deadline, *, trust_ledger: bool = True
+) -> None:
     """Record the use of a role of which a node has `won` a seat, if that is new. Raises PolityError.
 
     A lock never replaces another recorded use, because people also run a job or a service by hand.
@@ -24,7 +26,7 @@ def record(session: Session, role: str, use: RoleUse, won: Tenure, deadline: Dea
     name = use.name(role)
     # This node's voter may have been away when the role was forgotten.
     is_new = won.claim_before.startswith(FORGOTTEN)
-    if not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
+    if trust_ledger and not is_new and uses.is_in_force(own_voter.confirmed(session, name)):
         return
     # While an elected node holds the first term, other nodes may record a use or retire it.
     is_first = won.term == 1 and use.seats == 1 and won.holder == session.node

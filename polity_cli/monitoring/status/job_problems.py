@@ -236,7 +236,7 @@ def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | 
         return None
     run = runs[0]
     latest = schedule.times.latest
-    if not is_after(latest, run.slot) or not schedule.expects(latest):
+    if not is_after(latest, run.slot) or not schedule.expects(latest, facts):
         return None
     text = (
         f"{facts.role} is still running on {run.node} for the slot {run.slot}, although its next run "
@@ -253,7 +253,7 @@ def _missed_run_problem(
         return None
     seat = facts.seats[0]
     due = schedule.times.due
-    if not is_after(due, seat.tenure.slot) or not schedule.expects(due) or pause_of(due, seat.log):
+    if not is_after(due, seat.tenure.slot) or not schedule.expects(due, facts) or pause_of(due, seat.log):
         return None
     text = f"{facts.role} did not run at {due} (schedule '{schedule.line}')"
     if seat.tenure.slot:

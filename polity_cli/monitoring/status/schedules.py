@@ -12,7 +12,8 @@ from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.node_problems import grouped
 from polity_cli.monitoring.status.work import Level, Problem, Reported, RoleFacts
-from polity_cli.roles.run.slots.cron import next_slot, slot_of, time_of, times_of, zone_named
+from polity_cli.roles.run.slots.attempts import split_attempt
+from polity_cli.roles.run.slots.cron import is_same_run, next_slot, slot_of, time_of, times_of, zone_named
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, missed_after_s, slot_time
 from polity_cli.system.clock import DAY_S
 
@@ -43,9 +44,12 @@ class ReportedSchedule(NamedTuple):
     since_at: float = 0
     nodes: tuple[Reported, ...] = ()
 
-    def expects(self, slot: str) -> bool:
-        """Return whether the nodes already had this schedule at the time of the slot."""
-        return time_of(slot).timestamp() > self.since_at
+    def expects(self, slot: str, facts: RoleFacts) -> bool:
+        """Return whether the nodes already had this schedule at that slot, and have no cause to skip it."""
+        zone = zone_named(self.zone)
+        used, _ = split_attempt(facts.seats[0].tenure.slot)
+        is_skipped = zone is not None and is_same_run(slot, self.line, zone, used, facts.use)
+        return time_of(slot).timestamp() > self.since_at and not is_skipped
 
 
 def schedules_of(facts: RoleFacts, now_s: float) -> list[ReportedSchedule]:
@@ -141,7 +145,7 @@ def evaluate_schedules(
         in_zone = f" in {report.work.zone}" if len(zones) > 1 else ""
         lines.append((report.node, f"'{report.work.line}'{in_zone}"))
     text = (
-        f"the nodes have different schedules for {facts.role}, so it runs on all of these schedules: "
+        f"the nodes have different schedules for {facts.role}, so it may run on all of these schedules: "
         f"{grouped(lines)}"
     )
     hint = f"use the same {facts.command} and time zone on all nodes"

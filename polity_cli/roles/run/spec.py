@@ -157,6 +157,8 @@ class Slot(NamedTuple):
     retry_delay_s: float = RETRY_DELAY_S
     is_rerun: bool = False
     """Whether the user has requested one more attempt with --rerun."""
+    is_manual: bool = False
+    """Whether the user has requested this attempt with `polity job run`."""
     is_catch_up: bool = False
     """Whether the slot was due while this node was off (`slots/catch_up.py`)."""
 

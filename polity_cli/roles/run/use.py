@@ -6,6 +6,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
 from polity_cli.errors import BadInput, PolityError
+from polity_cli.roles.run.slots.clocks import follows_other_schedule
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.system.clock import Deadline
@@ -72,8 +73,10 @@ def record_use(session: Session, role: str, spec: RunSpec, won: Tenure, limit_s:
     use = use_of(spec)
     if use is None:
         return True
+    # A node in another time zone may have replaced the record while this node's voter was away.
+    trust_ledger = not follows_other_schedule(spec.slot, won)
     try:
-        uses.record(session, role, use, won, Deadline(limit_s))
+        uses.record(session, role, use, won, Deadline(limit_s), trust_ledger=trust_ledger)
     except PolityError as error:  # the work matters more than its record
         logger.debug("%s: continuing, but could not record the role as a %s: %s", role, use.kind, error)
         return False

@@ -63,7 +63,8 @@ def as_manual_run(spec: RunSpec, settings: Settings) -> RunSpec:
     ):
         name = slot_for(session, spec.role, name, Deadline(spec.timeout_s))
     reason = spec.reason or "started by hand"
-    return spec._replace(slot=Slot(name, spec.slot.line), wait=False, wait_for_s=inf, reason=reason)
+    slot = Slot(name, spec.slot.line, is_manual=True)
+    return spec._replace(slot=slot, wait=False, wait_for_s=inf, reason=reason)
 
 
 def report_path(role: str) -> str:

@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.roles.run.slots.runs import SlotOutcome
 from tests.monitoring.status.evidence import ADDED, MANAGED_SERVICE, UP, judged, kinds, node
-from tests.monitoring.status.facts import NOW, TODAY, YESTERDAY, ended, evaluate, job, seat
+from tests.monitoring.status.facts import NIGHTLY, NOW, TODAY, YESTERDAY, ended, evaluate, job, seat
 
 WITH = ADDED._replace(with_service="web")
 LONG_UP = UP._replace(phase_s=9000)
@@ -112,3 +112,17 @@ def test_a_job_whose_last_result_is_lost_gets_a_warning():
     assert (work.level, kinds(work)) == ("warning", ["unknown_result"])
     assert "may not have finished" in said(work)
     assert kinds(evaluate([job(SlotOutcome.UNKNOWN, use=None)], NOW)) == []
+
+
+@pytest.mark.parametrize(
+    ("fate", "last", "expected"),
+    [
+        (SlotOutcome.ENDED, "2026-11-24T02:00Z", ["differs"]),
+        (SlotOutcome.RUNNING, "2026-11-24T02:00Z", ["differs"]),
+        (SlotOutcome.ENDED, "2026-11-23T02:00Z", ["differs", "missed"]),
+    ],
+)
+def test_a_slot_that_has_run_in_another_time_zone_is_not_missed(fate, last, expected):
+    entry = ADDED._replace(origin="run", called_at=NOW)
+    facts = job(fate, slot=last, use=NIGHTLY._replace(zone="Europe/Berlin"))
+    assert kinds(judged([facts], node(entry._replace(zone="Europe/Berlin")), node(entry))) == expected

@@ -17,6 +17,7 @@ from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.handover import has_other_local_run
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
 from polity_cli.roles.run.run_locks import RunLock
+from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone
 from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
@@ -152,6 +153,7 @@ class Candidacy:
         assert held is not None
         if skipped := slot_paused_error(spec, held):
             raise skipped
+        check_not_run_in_other_zone(session, spec, held)
         if not (spec.wait or spec.is_job):
             self._first_seen_held.setdefault(spec.role, held)
         state = self._evaluate_holder(session, spec, held)

@@ -11,17 +11,21 @@ from polity_cli.errors import Drained, Paused
 from polity_cli.roles.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.reasons import NOT_STARTED
-from polity_cli.roles.run.slots.clocks import future_slot
+from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone, future_slot
 from polity_cli.roles.run.stages import Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s
-from polity_cli.roles.run.use import RecordedAsService, check_recorded_kind
+from polity_cli.roles.run.use import RecordedAsService, check_recorded_kind, record_use
 from polity_cli.system.clock import Deadline
 
 
 def check_permitted(attempt: Attempt, won: Won) -> Permitted:
-    """Check the node, the role and the slot. Raises PolityError."""
+    """Check the node, the role and the slot, and record the role's use. Raises PolityError."""
     run, session, held = attempt.run, attempt.session, won.held
     with attempt.turn(held):
+        # A node that skips its slot must not replace the recorded zone, which other nodes still need.
+        check_not_run_in_other_zone(session, held.spec, held.tenure)
+        # Only the winner records the role's use. It must finish before other runs give up on its first lease.
+        record_use(session, run.progress.role, held.spec, held.tenure, first_lease_s(held.spec.bounds) / 2)
         _release_unless_permitted(run, session, held)
         run.catch_up.after_winning(session, run.progress.role, held.tenure)
         _check_clock(run, session, held)

@@ -17,8 +17,7 @@ from polity_cli.roles.run.releasing import abandoned_roles
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import Locked, Permitted, Won
-from polity_cli.roles.run.takeover import first_lease_s
-from polity_cli.roles.run.use import record_use, record_use_if_held_permanently
+from polity_cli.roles.run.use import record_use_if_held_permanently
 from polity_cli.roles.run.waiting.seat_choice import stored_spelling
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -86,7 +85,7 @@ def resume(attempt: Attempt, stage: Won | Permitted) -> Won | Permitted | None:
 
 
 def _begin_tenure(run: RunParts, session: Session, locked: Locked, tenure: Tenure) -> Won:
-    """Record a tenure that this run has won: in its progress, the report, the run file and the role's use."""
+    """Record a tenure that this run has won: in its progress, the report and the run file."""
     progress = run.progress
     # If the name is stored in two Unicode forms, the election has chosen one.
     progress.seat = stored_spelling(session, locked.spec.role, holder=session.node)
@@ -108,6 +107,4 @@ def _begin_tenure(run: RunParts, session: Session, locked: Locked, tenure: Tenur
     if note := note_on_case(session, spec.role, tenure):
         run.frontend.log().warning("%s", note)
     run.waiter.leave_queue(session)
-    # Only the winner records the role's use. It must finish before other runs give up on its first lease.
-    record_use(session, progress.role, spec, tenure, first_lease_s(spec.bounds) / 2)
     return won

@@ -1,6 +1,7 @@
-"""Rejects a slot that was computed from a clock that is far ahead.
+"""Rejects a slot that was computed from a clock that is far ahead, or that has run in another time zone.
 
-Slots can only increase, so using such a slot would block the job until that time.
+Slots can only increase, so using a future slot would block the job until that time. And each node's cron
+fires at its own local time, so one cron entry yields a separate slot in each time zone.
 """
 
 from contextlib import suppress
@@ -8,12 +9,44 @@ from datetime import timedelta
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.slot import is_after
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations import uses
 from polity_cli.core.wire.report import REPORT, NodeReport
-from polity_cli.errors import SerfError, Unfit
-from polity_cli.roles.run.slots.cron import cron_zone, slot_of, time_of
+from polity_cli.errors import SerfError, SlotTaken, Unfit
+from polity_cli.roles.run.slots.attempts import split_attempt
+from polity_cli.roles.run.slots.cron import cron_zone, is_on_schedule, is_same_run, slot_of, time_of
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S
-from polity_cli.roles.run.spec import Slot
+from polity_cli.roles.run.slots.time_zone import zone_name
+from polity_cli.roles.run.spec import RunSpec, Slot
 from polity_cli.system.clock import Deadline, utc
+
+
+def follows_other_schedule(slot: Slot | None, current: Tenure) -> bool:
+    """Return whether the role's latest slot is not one of the times of this node's cron schedule."""
+    used, _ = split_attempt(current.slot)
+    if slot is None or not slot.line or not used:
+        return False
+    return not is_on_schedule(used, slot.line, cron_zone())
+
+
+def check_not_run_in_other_zone(session: Session, spec: RunSpec, current: Tenure) -> None:
+    """Raise SlotTaken if the role's latest slot was this run, in another time zone. Raises NoQuorum.
+
+    Only the latest slot counts, so the job continues in this zone once no node of the other one runs it.
+    """
+    slot = spec.slot
+    if slot is None or slot.is_rerun or slot.is_manual or not follows_other_schedule(slot, current):
+        return
+    use = uses.read(session, spec.role, Deadline(spec.query_timeout_s), trust_ledger=False)
+    used, _ = split_attempt(current.slot)
+    if use is not None and is_same_run(slot.plain_name, slot.line, cron_zone(), used, use):
+        raise SlotTaken(
+            f"nothing was started for the slot {slot.plain_name} of {spec.role}: it was already started at "
+            f"the same local time in {use.zone} (slot {used}), but {session.node} uses "
+            f"{zone_name() or 'another time zone'}",
+            is_news=True,
+            hint="use the same time zone on all nodes that have this job, and restart cron after a change",
+        )
 
 
 def future_slot(session: Session, role: str, slot: Slot, used: str, deadline: Deadline) -> Unfit | None:

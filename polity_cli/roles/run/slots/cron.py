@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
+from polity_cli.core.consensus.uses import RoleUse
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.time_zone import UTC_NAMES, ZONE_FILE
 from polity_cli.system.clock import time
@@ -62,6 +63,32 @@ def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str
         before = time_of(slots[-1]) - _MINUTE
         slots.append(slot_of(line, before.astimezone(cron_zone())))
     return slots
+
+
+def is_on_schedule(slot: str, line: str, zone: tzinfo) -> bool:
+    """Return whether `slot` is one of the times of `line` in `zone`. It may be any kind of slot."""
+    with suppress(ValueError, OverflowError):
+        return slot_of(line, time_of(slot).astimezone(zone)) == slot
+    return False
+
+
+def is_same_run(slot: str, line: str, zone: tzinfo, used: str, use: RoleUse | None) -> bool:
+    """Return whether a `slot` of `line` in `zone` has already run as the slot `used`, in another time zone.
+
+    `use` is the role's record, with the schedule and the zone of the node that has run `used`. If `used` is
+    also a time in `zone`, as for an hourly job, the nodes share their slots, and `slot` is a new one.
+    """
+    if use is None or not use.zone or (used_zone := zone_named(use.zone)) is None:
+        return False
+    with suppress(BadInput):  # a later version may have recorded the schedule
+        if times_of(use.line) == times_of(line) and is_on_schedule(used, line, used_zone):
+            has_same_local_time = _wall_time(used, used_zone) == _wall_time(slot, zone)
+            return has_same_local_time and not is_on_schedule(used, line, zone)
+    return False
+
+
+def _wall_time(slot: str, zone: tzinfo) -> datetime:
+    return time_of(slot).astimezone(zone).replace(tzinfo=None)
 
 
 def next_slot(line: str, now: datetime) -> str:

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from polity_cli.core.consensus.slot import check_slot, is_after
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots import cron
 from polity_cli.roles.run.slots.cron import cron_zone, slot_of, warnings_about
@@ -180,3 +181,25 @@ def test_cron_tz_gets_a_warning_if_cron_has_fired_by_the_zone_of_the_system(monk
     monkeypatch.setattr(cron, "ZONE_FILE", "/nonexistent")  # so UTC
     found = warnings_about(line, at(f"2026-11-24 {now}"))
     assert ["Debian's cron ignores CRON_TZ" in text for text in found] == [True] * warns
+
+
+@pytest.mark.parametrize(
+    ("line", "used", "recorded", "expected"),
+    [
+        ("0 3 * * *", "2026-01-10T02:00Z", {}, True),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"line": "00 03 * * *"}, True),
+        ("0 3 * * *", "2026-01-09T18:00Z", {"zone": "Asia/Tokyo"}, True),
+        ("0 3 * * *", "2026-01-09T02:00Z", {}, False),
+        ("0 * * * *", "2026-01-10T02:00Z", {}, False),
+        ("0 2,3 * * *", "2026-01-10T02:00Z", {}, False),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"line": "0 3 * * sat"}, False),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"line": "often"}, False),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"zone": "UTC"}, False),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"zone": ""}, False),
+        ("0 3 * * *", "2026-01-10T02:00Z", {"zone": "Mars/Olympus"}, False),
+        ("0 3 * * *", "build-7", {}, False),
+    ],
+)
+def test_only_the_same_local_time_in_the_recorded_zone_is_the_same_run(line, used, recorded, expected):
+    use = RoleUse(Kind.JOB, line=line, zone="Europe/Berlin")._replace(**recorded)
+    assert cron.is_same_run("2026-01-10T03:00Z", line, UTC, used, use) is expected
