@@ -30,7 +30,7 @@ from polity_cli.core.consensus.tenure import Tenure, check_role
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.operations.library_errors import library_errors, rewords_errors
 from polity_cli.core.operations.seats import check_seats
-from polity_cli.core.operations.user_reasons import user_reason
+from polity_cli.core.operations.user_reasons import split_requester, user_reason, with_requester
 from polity_cli.core.transport.subscription import DISCONNECT_TIMEOUT_S
 from polity_cli.errors import (
     BadInput,
@@ -455,9 +455,8 @@ class Polity:
         """
 
         def recall(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            operation = partial(
-                session.recall, holder=holder, term=term, keeps_pause=True, reason=user_reason(reason)
-            )
+            stored = with_requester(user_reason(reason), session.node)
+            operation = partial(session.recall, holder=holder, term=term, keeps_pause=True, reason=stored)
             return unless_pinned(session, operation)(name, deadline=deadline, retry=wait)
 
         return self._start(Purpose.RECALL, recall, role, timeout_s)
@@ -546,7 +545,8 @@ class Polity:
         if not isinstance(limit, int):
             raise BadInput(f"limit must be a whole number, not {limit!r}")
         with self._session() as session:
-            return session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
+            log = session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
+        return [entry._replace(reason=split_requester(entry.reason)[0]) for entry in log]
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
         """Ask a quorum which node holds `role`. Returns its name, or None if the role is vacant or paused."""

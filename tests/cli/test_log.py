@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.cli.roles.log import _lines
 from polity_cli.core.consensus.history import entry_of
-from polity_cli.core.consensus.tenure import VACANT, Tenure, leased_claim
+from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure, leased_claim
 from polity_cli.roles.run.slots.attempts import attempt_slot
 
 ONE = VACANT.filled_by("n1", b"claim--1")
@@ -51,6 +51,9 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
     [
         ("n2", False, "", "by a transfer"),
         ("n2", False, "the lease of the rack ends", "the lease of the rack ends; by a transfer"),
+        ("n2", False, "[by node n3]", "transferred by n3"),
+        ("n2", True, "moved on request [by node n3]", "moved on request; transferred by n3"),
+        (PAUSED, False, "new disk", "new disk; by a pause"),
         ("n2", True, "", "by a failover"),
         ("n2", False, "the lease of n1 was over", "the lease of n1 was over; by a failover"),
         ("n2", False, "the holder was gone for 60 s", "the holder was gone for 60 s; by a failover"),

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -35,6 +38,58 @@ def test_the_exit_code_follows_the_latest_slot_which_is_listed_last(nodes: DevCl
 def test_with_a_cron_schedule_a_job_that_never_ran_has_missed_its_slots(nodes: DevCluster) -> None:
     answer = ask(nodes["n1"], "slots", "never run", "--slot", "0 3 * * *", "-n", "2", code=3)
     assert [row["fate"] for row in answer["slots"]] == ["missed", "missed"]
+
+
+def _from_cron(node, *words, ago=timedelta(), **env):
+    """Run `polity run` with cron's variables, and with a clock that is behind by `ago`."""
+    clock = Path(f"{node.state_dir}.clock")
+    clock.write_text(str(-ago.total_seconds()))
+    env = {**node.env, "LOGNAME": "ops", "PYTHONPATH": str(ROOT / "tests/support/wrong_clock"), **env}
+    try:
+        command = [Path(sys.executable).with_name("polity"), "run", *words]
+        return subprocess.run(command, env=env, capture_output=True, text=True, timeout=60)
+    finally:
+        clock.unlink()
+
+
+def _hours_ago(hours):
+    """Return a daily schedule that was due so many hours ago, in UTC."""
+    due = datetime.now(UTC) - timedelta(hours=hours)
+    return f"{due.minute} {due.hour} * * *"
+
+
+def test_missed_runs_are_listed_by_the_recorded_schedule_and_zone(nodes: DevCluster) -> None:
+    n1, n2, _ = nodes.nodes
+    job = ("lapsed", "--slot", _hours_ago(1), "--", "true")
+    assert _from_cron(n1, *job, ago=timedelta(days=2), CRON_TZ="Etc/GMT-3").returncode == 0
+    listed = ask(n2, "slots", "lapsed", code=3)["slots"]
+    assert [row["fate"] for row in listed] == ["ended", "missed", "missed"]
+    assert len({row["slot"].partition("T")[2] for row in listed}) == 1
+    run(n2, "forget", "lapsed", code=0)
+    assert len(ask(n2, "slots", "lapsed", code=0)["slots"]) == 1
+
+
+def test_a_run_from_another_time_zone_is_repeated_only_on_request(nodes: DevCluster) -> None:
+    n1, n2, n3 = nodes.nodes
+    job = ("zoned", "--slot", _hours_ago(1), "--conflict-exit-code", "0")
+    assert _from_cron(n1, *job, "echo", "ran", CRON_TZ="Etc/GMT-1").stdout == "ran\n"
+    for node in (n2, n3):
+        skipped = _from_cron(node, *job, "echo", "ran", CRON_TZ="UTC")
+        assert (skipped.returncode, skipped.stdout) == (0, "")
+        assert re.search(rf"same local time in Etc/GMT-1 .*, but {node.name} uses UTC", skipped.stderr)
+    assert _from_cron(n2, *job, "--rerun", "echo", "ran", CRON_TZ="UTC").stdout == "ran\n"
+
+
+@pytest.mark.parametrize(("role", "days"), [("failed job", 0), ("-missed", 1)])
+def test_the_hint_of_the_status_repeats_a_job_from_a_crontab(nodes: DevCluster, role, days) -> None:
+    n1, n2, _ = nodes.nodes
+    job = ("--slot", _hours_ago(1), "--", role, "false")
+    assert _from_cron(n2, *job, ago=timedelta(days=days)).returncode == 1
+    problems = json.loads(run(n1, "status", "--json", code=3)[0])["work"]["problems"]
+    (hint,) = [problem["hint"] for problem in problems if problem["role"] == role]
+    words, node = re.search(r"`polity run (.+?)` on (\w+)", hint).groups()
+    assert _from_cron(nodes[node], *shlex.split(words.replace("COMMAND", "echo ran"))).stdout == "ran\n"
+    assert "exited with status 0" in run(n1, "slots", "--", role, code=0)[0].splitlines()[-1]
 
 
 def test_run_and_slots_warn_of_days_on_which_debians_cron_never_fires(nodes: DevCluster) -> None:

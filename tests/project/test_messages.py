@@ -31,9 +31,7 @@ EXCEPTIONS = {
     ],
     "reads a reason in a role's log, which is a stored format": [
         "cli/roles/log.py:_reason_text",
-        "core/operations/holder_notes.py:_note_from",
-        "core/operations/holder_notes.py:given_reason",
-        "core/operations/user_reasons.py:user_reason",
+        "core/operations/user_reasons.py:split_requester",
         "core/consensus/history.py:unhealthy_streak",
         "roles/failover/election.py:was_won_by_failover",
         "services/maintenance/moved_services.py:_was_released_unstarted",
@@ -43,7 +41,6 @@ EXCEPTIONS = {
         "roles/run/reasons.py:ending_of",
         "roles/run/slots/slot_user.py:split_note",
         "monitoring/status/blocks.py:was_unblocked",
-        "monitoring/status/changes.py:_change_at",
         "monitoring/status/service_hints.py:_may_be_damaged_data",
         "monitoring/status/work_events.py:events_in",
     ],

@@ -15,6 +15,7 @@ from polity_cli.core.client.explain import never_held
 from polity_cli.core.client.local import known_history
 from polity_cli.core.consensus.history import HistoryEntry, missing
 from polity_cli.core.consensus.tenure import check_role
+from polity_cli.core.operations.user_reasons import split_requester
 from polity_cli.monitoring.status.role_log import LoggedMove, RoleLog, move_of, read_log
 from polity_cli.monitoring.status.work_events import WorkEvent, work_events
 from polity_cli.roles.run.reasons import (
@@ -66,7 +67,8 @@ _DISPLAYED_REASONS = {
 @with_options
 def log(role: str, limit: int, cached: bool, options: Options) -> int:
     """Show the history of ROLE, newest last. Each line shows a term, its start time, its holder and the
-    reason.
+    reason. For a recall or a transfer, it also shows the node on which that was requested, and
+    shortens a long reason to make room.
 
     Lines without a term are events of a service: it was killed, restarted after a configuration change,
     pinned, unpinned, blocked, unblocked, or stopped because its node lost the quorum.
@@ -142,11 +144,13 @@ def _oldest_first(entries: Sequence[HistoryEntry]) -> Iterator[tuple[HistoryEntr
 
 
 def _row(entry: HistoryEntry, earlier: HistoryEntry | None) -> dict[str, object]:
+    reason, requester = split_requester(entry.reason)
     return {
         "term": entry.term,
         "holder": entry.holder,
         "seen": utc(entry.at),
-        "reason": entry.reason,
+        "reason": reason,
+        "requested_by": requester,
         "slot": entry.slot or None,
         "transferred": entry.is_transfer,
         "taken_over": move_of(entry, earlier) is LoggedMove.TAKE_OVER,
@@ -190,7 +194,9 @@ def _details(entry: HistoryEntry, earlier: HistoryEntry | None) -> str:
         details.append(_reason_text(reason))
     if entry.slot:
         details.append(_slot_text(entry.slot, job))
-    if move := move_of(entry, earlier):
+    if requester := split_requester(entry.reason)[1]:
+        details.append(f"{'transferred' if entry.holder else 'recalled'} by {requester}")
+    elif move := move_of(entry, earlier):
         details.append(move.value)
     return "; ".join(details)
 

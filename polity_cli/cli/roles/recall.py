@@ -16,6 +16,7 @@ from polity_cli.cli.common.options import (
 from polity_cli.cli.roles.decision import decide
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name, check_role
+from polity_cli.core.operations.user_reasons import with_requester
 from polity_cli.services.maintenance.pin_checks import unless_pinned
 
 
@@ -41,6 +42,7 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
         check_name(holder, "holder's name", MAX_NODE_BYTES)
     with open_invocation("recall", options) as invocation:
         session = invocation.connect()
+        reason = with_requester(reason, session.node)
         operation = partial(session.recall, holder=holder, term=term, keeps_pause=True, reason=reason)
         decision = decide(invocation, Purpose.RECALL, role, unless_pinned(session, operation))
         tenure = decision.outcome.tenure

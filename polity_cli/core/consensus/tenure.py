@@ -271,11 +271,11 @@ def check_visible(name: str, what: str) -> str:
     return name
 
 
-def usable_reason(reason: str) -> str:
-    """Shorten a reason to one line of at most MAX_REASON_BYTES, so that no operation fails because of it."""
+def usable_reason(reason: str, max_bytes: int = MAX_REASON_BYTES) -> str:
+    """Shorten a reason to one line of at most `max_bytes`, so that no operation fails because of it."""
     line = " ".join("".join(c if c.isprintable() else " " for c in reason).split())
-    if len(line.encode(errors="replace")) > MAX_REASON_BYTES:
-        line = line.encode(errors="replace")[: MAX_REASON_BYTES - 3].decode(errors="ignore") + "..."
+    if len(line.encode(errors="replace")) > max_bytes:
+        line = line.encode(errors="replace")[: max_bytes - 3].decode(errors="ignore") + "..."
     return line.encode(errors="replace").decode()
 
 

@@ -15,7 +15,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.operations.direct_reads import avoiding_serf, is_patient
-from polity_cli.core.operations.user_reasons import JOB_NOTE, RESERVED_PREFIXES, user_reason
+from polity_cli.core.operations.user_reasons import RESERVED_PREFIXES, user_reason, without_note
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import LedgerError, PolityError, RoleTaken
 from polity_cli.system.clock import Deadline
@@ -60,7 +60,7 @@ def add_holder_note(error: E, session: Session, role: str, tenure: Tenure | None
 
 def given_reason(stored_reason: str) -> str:
     """Return the user's comment in the reason of a log entry, without anything that polity has added."""
-    reason = _FAILOVER_PREFIX.sub("", JOB_NOTE.sub("", stored_reason))
+    reason = _FAILOVER_PREFIX.sub("", without_note(stored_reason))
     if f"{reason} ".startswith(RESERVED_PREFIXES):
         return ""
     return reason[1:-1] if reason and user_reason(reason[1:-1]) == reason else reason
@@ -113,7 +113,7 @@ def _entry_of(tenure: Tenure, entries: Iterable[HistoryEntry]) -> HistoryEntry |
 def _note_from(entry: HistoryEntry | None, role: str, *, with_time: bool) -> str:
     if entry is None:
         return ""
-    reason = JOB_NOTE.sub("", entry.reason)
+    reason = without_note(entry.reason)
     if not with_time:
         return f"{entry.holder} acquired {role} with the reason: {reason}" if reason else ""
     note = f"{entry.holder} has held {role} since {local_time(entry.at)}"

@@ -175,6 +175,8 @@ class WorkReport(NamedTuple):
     """The options that `add` stored, as encoded by `described`."""
     line: str = ""
     zone: str = ""
+    user: str = ""
+    """The user who last started a job with `polity run`. That is normally the owner of its crontab."""
     scheduled_at: int = 0
     """Since when the node has this cron line and time zone."""
     called_at: int = 0

@@ -397,7 +397,7 @@ def _change_at(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChan
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]
     if before and entry.holder is not None and _is_brief_vacancy(log, index + 1):
-        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", before.pop(0).reason))
+        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", _reason(before.pop(0))))
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
     return HolderChange(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from polity_cli.core.client.explain import recall_command
-from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.operations.reports import clear_command
 from polity_cli.core.wire.report import NodeReport, Origin
@@ -147,20 +147,52 @@ def _failure_problems(facts: RoleFacts) -> Iterator[Problem]:
 
 
 def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
-    quoted = shell_word(facts.role)
-    has_timer = facts.origin == Origin.TIMER
-    see_output = (
-        f"`polity job logs {quoted}` shows its output" if has_timer else f"see `polity slots {quoted}`"
-    )
+    see_output = _output_hint(facts, failure)
     if not facts.use:
         return see_output
     if failure != facts.seats[0].runs[0]:
         return f"{see_output}. A new attempt is running; this error clears if it succeeds"
-    if has_timer:
-        return f"{see_output}. To repeat it, use `polity job run {quoted}`"
     if slot_time(failure.slot) is None:
         return f"{see_output}. {RETRY_ID_ADVICE}"
-    return f"{see_output}. Repeat it with `polity run --rerun`"
+    return f"{see_output}. To repeat it, {_start_hint(facts, failure.node)}"
+
+
+def _output_hint(facts: RoleFacts, run: SlotRun) -> str:
+    """Return where the output of a run is. polity keeps it only for `polity job add`."""
+    if facts.origin == Origin.TIMER:
+        return f"`polity job logs {shell_word(facts.role)}` shows its output"
+    if facts.origin == Origin.BLOCK or not run.node or slot_time(run.slot) is None:
+        return f"see `polity slots {shell_word(facts.role)}`"
+    user = next((report.work.user for report in facts.reported if report.node == run.node), "")
+    return (
+        f"cron on {run.node} has mailed any output to {user or 'the owner of the crontab'}, unless the "
+        "crontab sends it elsewhere or the node has no mail server"
+    )
+
+
+def _start_hint(facts: RoleFacts, last_node: str | None) -> str:
+    """Return how to start the job now, on `last_node` if that still reports it, or else on another node."""
+    role = facts.role
+    reports = [report for report in facts.reported if report.work.origin == facts.origin]
+    report = min(
+        reports, key=lambda it: (bool(it.why_unfit or it.is_drained), it.node != last_node), default=None
+    )
+    where = f"on {report.node}" if report else "on a node that has the job"
+    if facts.origin == Origin.TIMER:
+        if report and report.work.with_service:
+            where = f"on the node that runs {report.work.with_service}"
+        return f"run `polity job run {shell_word(role)}` {where}"
+    if facts.origin == Origin.BLOCK:
+        return "have its program hold the role without a slot"
+    # Two jobs may share the role, and the record has the schedule of the one that ran last.
+    line = (facts.use and facts.use.line) or (report and report.work.line) or "SCHEDULE"
+    dashes = "" if role.startswith("-") else " --"  # `shell_word` already adds "--" before such a name
+    user = (report and report.work.user) or "the owner of the crontab"
+    return (
+        f"run `polity run --rerun {shell_option('--slot', line)} {shell_word(role) + dashes} COMMAND` "
+        f"{where} as {user}. Copy COMMAND and any other options from the job's entry in `crontab -l` or "
+        "/etc/cron.d"
+    )
 
 
 def _lost_result_warning(facts: RoleFacts) -> Iterator[Problem]:
@@ -169,9 +201,9 @@ def _lost_result_warning(facts: RoleFacts) -> Iterator[Problem]:
     if not facts.use or not ended or ended[0].fate is not SlotOutcome.UNKNOWN:
         return
     text = f"{facts.role} (slot {ended[0].slot}) may not have finished: the voters no longer have its result"
-    by_hand = f"`polity job run {shell_word(facts.role)}`"
-    repeat = by_hand if facts.origin == Origin.TIMER else "`polity run --rerun`"
-    hint = f"check the job's own output, and repeat it with {repeat} if needed. The next run clears this"
+    hint = "check the job's own output. The next run clears this"
+    if slot_time(ended[0].slot) is not None:
+        hint += f". To repeat it now, {_start_hint(facts, ended[0].node)}"
     yield Problem(Level.WARNING, ProblemKind.UNKNOWN_RESULT, facts.role, text, hint)
 
 
@@ -242,7 +274,11 @@ def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | 
         f"{facts.role} is still running on {run.node} for the slot {run.slot}, although its next run "
         f"({latest}) is due"
     )
-    hint = f"check the job on {run.node}, and stop it if it is hanging. Use --max-runtime to set a time limit"
+    recall = recall_command(facts.seats[0].name, facts.seats[0].tenure)
+    hint = (
+        f"check the job on {run.node}. If it is hanging, stop it with `{recall}`. To set a time limit, add "
+        f"--max-runtime to its {facts.command}"
+    )
     return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 
@@ -276,11 +312,13 @@ def _missed_hint(facts: RoleFacts) -> str:
         )
     has_timer = facts.origin == Origin.TIMER
     where = "`journalctl -u 'polity-job*'` on its nodes" if has_timer else "the crontabs and cron's mail"
-    return f"check {where}. To remove the job, use {_retiring_command(facts)}"
+    start = _start_hint(facts, seat.runs[0].node if seat.runs else None)
+    return f"check {where}. To run it now, {start}. To remove the job, use {_retiring_command(facts)}"
 
 
 def _retiring_command(facts: RoleFacts) -> str:
-    return "`polity job remove`" if facts.origin == Origin.TIMER else "`polity forget`"
+    command = "job remove" if facts.origin == Origin.TIMER else "forget"
+    return f"`polity {command} {shell_word(facts.role)}`"
 
 
 # Whether enough nodes can run the job

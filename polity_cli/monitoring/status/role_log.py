@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, lacks_start
-from polity_cli.core.consensus.tenure import LEASED
+from polity_cli.core.consensus.tenure import LEASED, PAUSED
 from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of, is_requested_move
 from polity_cli.roles.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline
@@ -41,10 +41,11 @@ class RoleLog(NamedTuple):
 
 
 class LoggedMove(Enum):
-    """How a role got its holder without a vacancy. For the voters, both are transfers."""
+    """How a role got its holder without a vacancy. For the voters, all of these are transfers."""
 
     TAKE_OVER = "by a failover"
     TRANSFER = "by a transfer"
+    PAUSE = "by a pause"
 
 
 def read_log(session: Session, role: str, limit: int, deadline: Deadline) -> RoleLog:
@@ -61,6 +62,8 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
     """Return how the role moved to the holder of `entry`, or None if it was vacant or did not move."""
     if not entry.is_transfer:
         return None
+    if entry.holder == PAUSED:
+        return LoggedMove.PAUSE
     previous = None
     if earlier is not None and earlier.term == entry.term - 2:  # a transfer skips a term
         previous = earlier.holder

@@ -4,6 +4,7 @@ The agent replies with whether the node is `unfit`, and with the log level for a
 without an agent, and its work never waits for this connection.
 """
 
+import os
 import threading
 from collections.abc import Callable
 from contextlib import suppress
@@ -293,6 +294,7 @@ def _initial_report(spec: RunSpec) -> WorkReport:
         prefer=spec.prefer,
         line=use.line,
         zone=use.zone,
+        user=os.environ.get("LOGNAME", "") if use.line else "",
         retries=spec.slot.retries if spec.slot else 0,
         retry_delay_s=spec.slot.retry_delay_s if spec.slot and spec.slot.retries else 0.0,
         start_within_s=spec.slot.start_within_s if spec.slot and spec.slot.start_within_s < inf else 0.0,

@@ -9,6 +9,7 @@ With a very short lease or a slow `only_if` command, the move can expire before 
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome
+from polity_cli.core.operations.user_reasons import with_requester
 from polity_cli.system.clock import Deadline
 
 
@@ -25,9 +26,9 @@ def move_service(
 ) -> Outcome:
     """Give a seat to the node `to`, for as long as that node may need to start the service.
 
-    `reason` must not be empty, because only the reason distinguishes a move from a failover in the role's
-    log. The guards, verdicts and exceptions are those of `Session.transfer`.
+    The guards, verdicts and exceptions are those of `Session.transfer`.
     """
+    reason = with_requester(reason, session.node)
     return session.transfer(
         seat,
         to,

@@ -12,6 +12,7 @@ from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.drains import check_undrained, check_unreserved
 from polity_cli.core.operations.ping import is_unreachable
+from polity_cli.core.operations.user_reasons import with_requester
 from polity_cli.errors import BadInput, NoQuorum, StillWorking
 from polity_cli.hints import WAIT_LONGER, Hint
 from polity_cli.monitoring.view.objections import Concern, Objection, objections
@@ -130,7 +131,8 @@ class Transfer:
         if should_expire:
             write = partial(move_service, session, reason=request.reason.strip() or _DEFAULT_REASON)
         else:
-            write = partial(session.transfer, keeps_pause=True, reason=request.reason)
+            reason = with_requester(request.reason, session.node)
+            write = partial(session.transfer, keeps_pause=True, reason=reason)
         return write(role, to=to, holder=request.holder, term=request.term, deadline=deadline, retry=retry)
 
     def _check_transfer(self, session: Session, tenure: Tenure, to: str, deadline: Deadline) -> bool:

@@ -201,7 +201,7 @@ def test_a_service_works_while_one_of_its_seats_does():
             "--rerun",
         ),
         (job(slot=YESTERDAY), "backup did not run at 2026-11-24T03:00Z (schedule '0 3 * * *')", "cron"),
-        (job(code=7, role="a; reboot"), "a; reboot (slot", "`polity slots 'a; reboot'`"),
+        (job(code=7, role="a; reboot"), "a; reboot (slot", " 'a; reboot' -- COMMAND`"),
     ],
 )
 def test_an_error_reports_its_cause_and_the_fix(facts, text, hint):

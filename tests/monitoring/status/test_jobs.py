@@ -126,3 +126,34 @@ def test_a_slot_that_has_run_in_another_time_zone_is_not_missed(fate, last, expe
     entry = ADDED._replace(origin="run", called_at=NOW)
     facts = job(fate, slot=last, use=NIGHTLY._replace(zone="Europe/Berlin"))
     assert kinds(judged([facts], node(entry._replace(zone="Europe/Berlin")), node(entry))) == expected
+
+
+IN_CRONTAB = ADDED._replace(origin="run", called_at=NOW, user="ops")
+RERUN = "`polity run --rerun --slot '0 3 * * *' backup -- COMMAND`"
+
+
+@pytest.mark.parametrize(
+    ("facts", "report", "parts"),
+    [
+        (job(code=1), IN_CRONTAB, ["cron on db2 has mailed any output to ops", f"{RERUN} on db2 as ops"]),
+        (job(slot=YESTERDAY), IN_CRONTAB, [f"{RERUN} on db2 as ops", "`polity forget backup`"]),
+        (job(SlotOutcome.UNKNOWN), IN_CRONTAB, [RERUN]),
+        (
+            job(SlotOutcome.RUNNING, slot=YESTERDAY),
+            IN_CRONTAB,
+            ["`polity recall --holder db2 --term 1 backup`"],
+        ),
+        (job(code=1), ADDED, ["`polity job logs backup`", "`polity job run backup` on db2"]),
+        (job(slot=YESTERDAY), ADDED, ["`polity job run backup` on db2", "`polity job remove backup`"]),
+        (job(code=1), WITH, ["`polity job run backup` on the node that runs web"]),
+        (job(code=1), IN_CRONTAB._replace(origin="block"), ["have its program hold the role"]),
+    ],
+)
+def test_a_hint_has_the_complete_command_and_where_to_run_it(facts, report, parts):
+    hint = judged([facts], node(report), node(report)).problems[0].hint
+    assert [part for part in parts if part not in hint] == []
+
+
+def test_a_run_whose_node_is_down_is_repeated_on_another():
+    work = judged([job(SlotOutcome.CUT_OFF)], node(IN_CRONTAB), silent=["db2"])
+    assert f"{RERUN} on db1 as ops" in work.problems[0].hint

@@ -1,5 +1,7 @@
 """A job with --start-within counts as missed only after that time."""
 
+from datetime import UTC
+
 import pytest
 
 from polity_cli.core.consensus.uses import Kind, RoleUse
@@ -44,4 +46,4 @@ def test_a_short_limit_still_leaves_time_for_the_election():
 
 
 def test_polity_slots_follows_the_same_rule():
-    assert due_slots("* * * * *", 2, NOW + 1, HOUR) == [TODAY, "2026-11-24T02:59Z"]
+    assert due_slots("* * * * *", UTC, 2, NOW + 1, HOUR) == [TODAY, "2026-11-24T02:59Z"]

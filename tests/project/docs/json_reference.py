@@ -312,6 +312,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "transferred", "yes/no", "whether the role moved directly between nodes, without becoming vacant"
         ),
         _more("taken_over", "yes/no", "whether that move was an automatic failover"),
+        _more("requested_by", "text?", "the node on which a recall or a transfer was requested"),
     ),
     "slot": _SLOT,
     "role's slot": (_ROLE_NAME, *_SLOT),

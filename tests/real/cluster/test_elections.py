@@ -162,12 +162,13 @@ def test_the_log_shows_holders_and_reasons(nodes: DevCluster) -> None:
         (5, "n3", "", False),
         (6, None, "all done", False),
     ]
+    assert [row["requested_by"] for row in reported.data["tenures"]] == [None, "n3", "n1", None, None]
     seen = [datetime.fromisoformat(row["seen"]).timestamp() for row in reported.data["tenures"]]
     assert began_s - 1 <= min(seen) <= max(seen) <= time.time()
     lines = [line.split() for line in n2.polity("log", "logged", "-n", "4").stdout.splitlines()]
     assert [" ".join((term, *rest)) for term, _, _, *rest in lines] == [
-        "3 n2 n1 is to rest; by a transfer",
-        "4 vacant enough",
+        "3 n2 n1 is to rest; transferred by n3",
+        "4 vacant enough; recalled by n1",
         "5 n3",
         "6 vacant all done",
     ]

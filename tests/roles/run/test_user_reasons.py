@@ -6,7 +6,7 @@ import pytest
 from polity_cli.cli.group import cli
 from polity_cli.core.consensus.history import ELECTED_BY_AGENT
 from polity_cli.core.consensus.tenure import MAX_REASON_BYTES
-from polity_cli.core.operations.user_reasons import user_reason
+from polity_cli.core.operations.user_reasons import split_requester, user_reason, with_requester
 from polity_cli.roles.run import reasons
 from polity_cli.roles.run.reasons import Cause, ending_of
 from polity_cli.roles.run.slots.slot_user import noted, split_note
@@ -44,6 +44,20 @@ def test_a_built_in_reason_without_a_cause_is_quoted_too(text):
 
 def test_a_user_reason_is_never_parsed_as_a_job_identifier():
     assert split_note(user_reason("test [command 5f1c]"))[1] is None
+
+
+def test_a_user_reason_cannot_name_a_requester():
+    stored = user_reason("test [by node n9]")
+    assert split_requester(stored) == (stored, None)
+    assert split_requester(with_requester(stored, "n1")) == (stored, "n1")
+
+
+@pytest.mark.parametrize("node", ["n1", "a] b", "ä" * 64])
+def test_the_requester_is_recorded_even_beside_a_long_reason(node):
+    stored = with_requester("x" * MAX_REASON_BYTES, node)
+    reason, requester = split_requester(stored)
+    assert len(stored.encode()) <= MAX_REASON_BYTES
+    assert (reason[:20], reason[-3:], requester[:30]) == ("x" * 20, "...", node[:30])
 
 
 @pytest.mark.parametrize("text", ["", "rolling-reboot", "db1 is unhealthy: no disk", "stopped by Ann"])

@@ -17,7 +17,7 @@ from polity_cli.services.maintenance.arrival import MoveBack, TargetStartup
 @pytest.fixture
 def session(monkeypatch):
     """n2 holds db and reports a start since time 0. n1 has the work lock, and a place in the queue."""
-    made = Mock(now_s=0.0)
+    made = Mock(now_s=0.0, node="n3")
     made.held = {"db": Tenure(3, "n2", b"claim"), lock_of("db"): Tenure(1, "n1", b"claim")}
     made.tenures.return_value = []
     made.leases.latest.return_value = [SimpleNamespace(term=3, left_s=10, older_s=0)]

@@ -125,8 +125,7 @@ def _roles_of_lost_nodes(lost: Mapping[str, Tenure]) -> Iterator[PendingStep]:
         elif tenure.slot != tenure.after_slot:
             text = (
                 f"{role} (slot {tenure.slot}) was last seen running on {node}. If it did not finish, "
-                "repeat it with `polity run --rerun` or `polity job run`. If it uses --no-take-over, first "
-                f"run `{command}`."
+                f"`polity status` shows how to repeat it. If it uses --no-take-over, first run `{command}`."
             )
             yield PendingStep(PendingKind.INTERRUPTED, text, node, role)
         elif lock_of(role) not in lost:  # a managed service always takes over, once it is unblocked

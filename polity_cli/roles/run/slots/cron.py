@@ -58,10 +58,11 @@ def slot_of(line: str, now: datetime | None = None) -> str:
 
 def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str]:
     """Return the latest slots of `line`, the newest first. Raises BadInput."""
+    now = now or current_datetime(cron_zone())
     slots = [slot_of(line, now)]
     while len(slots) < count:
         before = time_of(slots[-1]) - _MINUTE
-        slots.append(slot_of(line, before.astimezone(cron_zone())))
+        slots.append(slot_of(line, before.astimezone(now.tzinfo)))
     return slots
 
 

@@ -7,7 +7,7 @@ nothing, so for the current tenure the lease shows whether the command can still
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import datetime, tzinfo
 from enum import Enum
 from math import inf
 from typing import NamedTuple
@@ -25,7 +25,7 @@ from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
 from polity_cli.roles.run.reasons import Cause, ending_of
 from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
-from polity_cli.roles.run.slots.cron import cron_zone, latest_slots, time_of
+from polity_cli.roles.run.slots.cron import is_on_schedule, latest_slots, time_of
 from polity_cli.roles.run.slots.slot_user import SlotUser, command_digest, split_note
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot, slot_name
 from polity_cli.roles.run.takeover import lease_is_over
@@ -522,12 +522,21 @@ def missed_after_s(start_within_s: float) -> float:
     return min(max(MAY_TAKE_S, start_within_s), _MAX_START_WITHIN_S)
 
 
-def due_slots(line: str, count: int, now_s: float | None = None, start_within_s: float = 0) -> list[str]:
+def due_slots(line: str, zone: tzinfo, count: int, now_s: float, start_within_s: float = 0) -> list[str]:
     """Return the latest slots of a cron line whose commands must have started by now. Raises BadInput."""
-    now_s = time() if now_s is None else now_s
     before_s = now_s - missed_after_s(start_within_s)
-    slots = latest_slots(line, count + 1, datetime.fromtimestamp(before_s, cron_zone()))
+    slots = latest_slots(line, count + 1, datetime.fromtimestamp(before_s, zone))
     return [slot for slot in slots if time_of(slot).timestamp() < before_s][:count]
+
+
+def schedule_start(runs: Sequence[SlotRun], line: str, zone: tzinfo) -> str:
+    """Return the slot from which `runs`, newest first, show that the job has had its present schedule."""
+    start = runs[0].slot if runs else NO_SLOT
+    for run in runs:
+        if run.has_other_schedule(line) or not is_on_schedule(run.slot, line, zone):
+            break
+        start = run.slot
+    return start
 
 
 def with_missed(runs: Sequence[SlotRun], due: Sequence[str], line: str | None = None) -> list[SlotRun]:

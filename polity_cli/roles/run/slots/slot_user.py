@@ -8,8 +8,7 @@ import hashlib
 import os
 from typing import NamedTuple
 
-from polity_cli.core.consensus.tenure import MAX_REASON_BYTES, usable_reason
-from polity_cli.core.operations.user_reasons import JOB_NOTE
+from polity_cli.core.operations.user_reasons import JOB_NOTE, with_note, without_note
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.cron import times_of
 from polity_cli.roles.run.spec import BlockSpec, CommandSpec, RunSpec, ServiceSpec, Slot
@@ -53,20 +52,13 @@ def noted(spec: RunSpec, reason: str) -> str:
         return reason
     user = user_of(spec, spec.slot)
     cron = f"cron {user.line}; " if user.line else ""
-    note = f" [{cron}command {user.command}]"
-    max_bytes = MAX_REASON_BYTES - len(note.encode())
-    text = usable_reason(reason).encode()
-    if len(text) > max_bytes:
-        text = text[: max_bytes - 3] + b"..."
-    return (text.decode(errors="ignore") + note).lstrip()
+    return with_note(reason, f"{cron}command {user.command}")
 
 
 def split_note(reason: str) -> tuple[str, SlotUser | None]:
     """Split a logged reason into its text and the job that its note identifies."""
     note = JOB_NOTE.search(reason)
-    if note is None:
-        return reason, None
-    return reason[: note.start()], SlotUser(note[1] or "", note[2])
+    return without_note(reason), SlotUser(note[1] or "", note[2]) if note else None
 
 
 def _digest_of(line: str) -> str:

@@ -11,7 +11,6 @@ from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.errors import SerfError
 from polity_cli.roles.run.reasons import KILLED, NOT_STARTED, ended_with
-from polity_cli.roles.run.slots import cron
 from polity_cli.roles.run.slots import runs as slots
 from polity_cli.roles.run.slots.runs import (
     read_runs,
@@ -19,7 +18,7 @@ from polity_cli.roles.run.slots.runs import (
     why_lost,
     with_missed,
 )
-from polity_cli.roles.run.slots.slot_user import noted, split_note, user_of
+from polity_cli.roles.run.slots.slot_user import SlotUser, noted, split_note, user_of
 from polity_cli.roles.run.spec import CommandSpec, RunSpec, Slot, slot_name
 from polity_cli.system.clock import Deadline
 from tests.proofs.simulator.source import replace_source
@@ -85,17 +84,23 @@ def test_the_reason_for_a_lost_slot_is_reported(slot: str, why: str) -> None:
     [("04:59", ["2026-11-23T03:00Z"]), ("05:01", ["2026-11-24T03:00Z"])],
     ids=["it may still begin", "it is late"],
 )
-def test_a_slot_is_due_some_minutes_after_its_time(
-    monkeypatch: pytest.MonkeyPatch, now: str, due: list[str]
-) -> None:
+def test_a_slot_is_due_some_minutes_after_its_time(now: str, due: list[str]) -> None:
     at = datetime.fromisoformat(f"2026-11-24T03:{now}+00:00")
-    replace_source(monkeypatch, time=at.timestamp)
-    monkeypatch.setattr(slots, "latest_slots", lambda line, count, now: _slots_before(line, at, count))
-    assert slots.due_slots("0 3 * * *", 1) == due
+    assert slots.due_slots("0 3 * * *", UTC, 1, at.timestamp()) == due
 
 
-def _slots_before(line: str, now: datetime, count: int) -> list[str]:
-    return [cron.slot_of(line, now - timedelta(days=day)) for day in range(count)]
+@pytest.mark.parametrize(
+    ("earlier", "line", "start"),
+    [("03:00", "0 3 * * *", 0), ("02:00", "0 3 * * *", 1), ("03:00", "0 3 * * mon", 1)],
+    ids=["same schedule", "other zone", "other schedule"],
+)
+def test_a_schedule_applies_only_since_its_last_change(earlier, line, start) -> None:
+    names = f"2026-11-16T{earlier}Z", "2026-11-20T03:00Z", "2026-11-24T03:00Z"
+    users = SlotUser(line, "5f1c"), SlotUser("0 3 * * *", "5f1c"), None
+    runs = [
+        slots.SlotRun(name, slots.SlotOutcome.ENDED, user=it) for name, it in zip(names, users, strict=True)
+    ]
+    assert slots.schedule_start(runs[::-1], "0 3 * * *", UTC) == names[start]
 
 
 def test_a_gap_in_the_log_implies_neither_a_missed_slot_nor_a_result() -> None:
