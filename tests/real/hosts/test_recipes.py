@@ -61,11 +61,14 @@ def test_the_documented_procedures_for_changing_nodes_work(new_site: Sites) -> N
     assert "10.0.0.13:7946" in db1.do(f"{SERF} members")
     assert wait_for_voters(site, "db1", "db2", "db3") == first
 
-    ((join,),) = recipe("Replacing the system disk")
+    recall, (join,) = recipe("Replacing the system disk")
+    db3.do("polity elect primary")
     db3.do("systemctl stop polity serf; mv /var/lib/serf/keyring /run/key")
     db3.do("rm -rf /var/lib/polity /var/lib/serf /etc/serf/*")
+    follow(site, recall)
     db3.do(f"{join[1]} </run/key")
     second = wait_for_voters(site, "db1", "db2", "db3")
+    assert db3.do("polity elect primary") == "db3 holds primary (term 3)\n"
     assert [name for name in first if first[name] != second[name]] == ["db3"]
 
     (rename,) = recipe("Renaming a node")
