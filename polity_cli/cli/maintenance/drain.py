@@ -25,7 +25,8 @@ from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 @click.option(
     "--force",
     is_flag=True,
-    help="Stop jobs, locks, and services without a standby, instead of waiting. Release elected roles.",
+    help="Stop jobs, locks, and services without a standby, instead of waiting. Release an elected, kept "
+    "or halted role.",
 )
 @reason_option
 @with_options(timeout=TIMEOUT_S)

@@ -40,7 +40,8 @@ def pause(role: str, force: bool, wait_for_jobs: bool, seats: int, reason: str, 
 
     A service is stopped on every node that runs it, and its standbys keep waiting. While one of its --with
     jobs is running, the command refuses with status 3. If ROLE is a job or lock, its run is allowed to
-    finish. The pause goes before the lock's waiters, and later scheduled runs are skipped.
+    finish. The pause goes before the lock's waiters, and later scheduled runs are skipped. An elected, kept
+    or halted role is taken from its holder.
 
     The command exits with status 0 when nothing is running for ROLE and nothing can start. It pauses all
     seats of ROLE, even without --max. If it fails while it waits for a job or lock, it is undone. If ROLE

@@ -41,6 +41,8 @@ from polity_cli.services.maintenance.pin_checks import unless_pinned
 def resign(role: str, term: int | None, released: bool, seats: int, reason: str, options: Options) -> int:
     """Release ROLE, if this node holds it.
 
+    This frees an elected, kept or halted role, and stops a running lock, job or service.
+
     The command exits with status 0 if it released ROLE, 4 if ROLE was already vacant, and 3 if another node
     holds it, it is pinned or paused, or --term does not match. With --max, it releases all seats that this
     node holds, and exits with status 3 if only other nodes hold seats.

@@ -71,9 +71,10 @@ def transfer(
 ) -> int:
     """Move ROLE from its holder to another node, for example for a planned switchover.
 
-    ROLE is never vacant in between, so no third node can win it. A service or a `polity run` command is
-    stopped on the old holder before it starts on NODE. If a service does not start there, another standby
-    takes over. While one of its --with jobs is running, the transfer is refused with status 3.
+    ROLE is never vacant in between, so no third node can win it. An elected, kept or halted role passes to
+    NODE. A running lock, job or service is stopped before it starts on NODE. If a service does not start
+    there, another standby takes over. While one of its --with jobs is running, the transfer is refused
+    with status 3.
 
     For a service or a `polity run` command, NODE must be a standby, or the transfer is refused with status 2.
     If polity cannot check this, for example because NODE is not a voter, it continues with a warning.

@@ -155,8 +155,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.option(
     "--keep-on-failure",
     is_flag=True,
-    help="Release ROLE only if CMD exits by itself with status 0. Keep it after any other ending, even a "
-    "crash of this node.",
+    help="Release ROLE only if CMD exits by itself with status 0. After any other ending, even a crash of "
+    "this node, ROLE is halted: this node keeps it until a repetition succeeds.",
 )
 @max_option
 @click.option(
@@ -320,8 +320,9 @@ def run(
     as those that CMD starts with sudo.
 
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
-    over a role that another node holds through `polity elect`, --keep or --keep-on-failure. A lock or a job
-    refuses to start if this node was elected, because it would release the role afterwards.
+    over a role that another node holds through `polity elect`, --keep or --keep-on-failure. It does take over
+    a role that this node has kept. If this node was elected, a service or --keep takes the role over, but a
+    lock or a job refuses to start, because it would release the role afterwards.
     """
     reserve_terminal_signals()
     preload()
