@@ -383,6 +383,7 @@ class Polity:
         slot: str = "",
         reason: str = "",
         take_over: bool = False,
+        lease_s: int | None = None,
     ) -> Election:
         """Start a leader election for `role`, with this node as the candidate.
 
@@ -399,7 +400,7 @@ class Polity:
 
         Args:
             role: The name of the role.
-            timeout_s: The time limit. The default is 15 seconds, or 30 with `take_over`.
+            timeout_s: The time limit. The default is 15 seconds, or 30 with `take_over` or `lease_s`.
             wait: Retry until the time limit if too few voters are alive.
             slot: An occasion such as a date, of 1 to 32 characters. It must sort after all slots that the
                 role has used; digits compare as numbers. If this node already holds the role, check the
@@ -409,16 +410,21 @@ class Polity:
                 answer or has been without Serf for 45 seconds, unless a lease, pin, pause or drain protects
                 it. That holder may only be partitioned, so use `hold` for tasks that must never overlap.
                 Cannot be combined with `slot`.
+            lease_s: Keep the role only while this node repeats the election within this many seconds, and
+                replace a holder that has stopped doing so. After a success, no other node's election with
+                `lease_s` succeeds for that long. See `polity elect --lease`. Cannot be combined with `slot`.
 
         Returns:
-            A future for the tenure. It raises `LostElection` if another node holds the role, `SlotTaken` if
-            the slot has been used, and `NotFit` if this node is drained or the role's `only_if` fails.
-            `RoleTaken` catches all of these.
+            A future for the tenure. It raises `LostElection` if another node holds the role or its lease,
+            `SlotTaken` if the slot has been used, and `NotFit` if this node is drained or the role's
+            `only_if` fails. `RoleTaken` catches all of these.
         """
+        lease = 0 if lease_s is None else Bounds.of(lease_s, None, None, None).lease_s
         if timeout_s is None:
-            timeout_s = TAKE_OVER_TIMEOUT_S if take_over else DEFAULT_TIMEOUT_S
-        if take_over and slot:
-            raise BadInput("an election cannot have both slot and take_over", hint="use hold(role, slot=...)")
+            timeout_s = TAKE_OVER_TIMEOUT_S if take_over or lease else DEFAULT_TIMEOUT_S
+        if slot and (take_over or lease):
+            other = "take_over" if take_over else "lease_s"
+            raise BadInput(f"an election cannot have both slot and {other}", hint="use hold(role, slot=...)")
         self._check_table(role)
         request = ElectionRequest(
             role,
@@ -429,7 +435,9 @@ class Polity:
         )
 
         def elect(session: Session, name: str, *, deadline: Deadline) -> Outcome:
-            return elect_node(session, request._replace(role=name), deadline, take_over=take_over)
+            return elect_node(
+                session, request._replace(role=name), deadline, take_over=take_over, lease_s=lease
+            )
 
         return self._start(Purpose.ELECT, elect, role, timeout_s, _ELECTION_OPTIONS)
 

@@ -8,6 +8,7 @@ from typing import Any
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.election.take_over import TakeOver
@@ -64,9 +65,14 @@ class Election(Future[Tenure]):
         return self._abort.is_set()
 
 
-def elect_node(session: Session, request: ElectionRequest, deadline: Deadline, *, take_over: bool) -> Outcome:
+def elect_node(
+    session: Session, request: ElectionRequest, deadline: Deadline, *, take_over: bool, lease_s: int
+) -> Outcome:
     """Run the election of `Polity.run_election`. Raises an error unless this node then holds the role."""
-    result = run_election(session, request, deadline, TakeOver(session) if take_over else None)
+    failover = TakeOver(session) if take_over else None
+    if lease_s:
+        failover = LeasedElection(session, request.role, lease_s)
+    result = run_election(session, request, deadline, failover)
     if result.error is not None:
         raise result.error
     return result.outcome

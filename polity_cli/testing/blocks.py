@@ -9,7 +9,7 @@ from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.consensus.uses import RoleUse
+from polity_cli.core.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.core.operations.drains import check_unreserved, drained, seems_drained
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.library_errors import library_errors
@@ -22,7 +22,7 @@ from polity_cli.roles.run.holder import UNCONFIRMED
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.roles.run.slots.runs import slot_paused_error
 from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.roles.run.use import belongs_to_runs, use_of
+from polity_cli.roles.run.use import belongs_to_runs, recorded_as_election, use_of
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
@@ -157,6 +157,9 @@ class FakeRun:
         spec, session, blocks = self._spec, self._session, self._blocks
         names = [seat_name(self.role, number) for number in range(1, spec.seats + 1)]
         seats = [Seat(number, name, session.tenure_of(name)) for number, name in enumerate(names, 1)]
+        # Elections record their use in the registers, and blocks only in `blocks.uses`.
+        if spec.kind is Kind.LOCK and self.role in uses_in(blocks.voters.tenures):
+            raise recorded_as_election(self.role)
         if seats[0].tenure.has_had(slot_name(spec.slot)):
             raise slot_taken(self.role, seats[0].tenure)
         if self.is_drained:

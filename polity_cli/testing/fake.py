@@ -11,6 +11,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.core.consensus.operation import Outcome
+from polity_cli.core.operations import uses
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.library.backend import Backend
 from polity_cli.library.hold import Hold
@@ -106,6 +107,7 @@ class FakeBackend(Backend):
         outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
         if outcome.tenure is not None and outcome.tenure.is_forgotten:
             self._blocks.uses.pop(role, None)
+            uses.retire(session, role, deadline)
         return outcome
 
     def status(self) -> Work:

@@ -16,7 +16,7 @@ from polity_cli.core.config.environment import DEFAULT_NAMESPACE
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus import verdicts
 from polity_cli.core.consensus.history import HistoryEntry, entry_of
-from polity_cli.core.consensus.messages import Register
+from polity_cli.core.consensus.messages import Leased, Register
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Order, Outcome, Proposer, Purpose, RetryTiming, Verdict
 from polity_cli.core.consensus.quorum import QuorumPercentage
@@ -50,6 +50,7 @@ class FakeVoters:
         self.has_quorum = True
         self.tenures: dict[str, Tenure] = {}
         self.logs: dict[str, list[HistoryEntry]] = defaultdict(list)
+        self.election_leases: dict[str, tuple[Leased, Deadline]] = {}
         self.listeners: list[Callable[[], object]] = []
 
     def decide(self, order: Order) -> Outcome:
@@ -69,7 +70,8 @@ class FakeVoters:
                 verdict = verdicts.DONE[order.purpose]
                 tenure = self.tenures[role] = verdicts.applied(order, tenure)
                 log = self.logs[role]
-                reason = log.pop(0).reason if order.purpose is Purpose.USE else usable_reason(order.reason)
+                is_logged = order.purpose is Purpose.USE and log  # the record of a role's use is not
+                reason = log.pop(0).reason if is_logged else usable_reason(order.reason)
                 log.insert(0, entry_of(tenure, int(time()), is_chosen=True, reason=reason))
                 self.notify()
             return outcome._replace(verdict=verdict, tenure=tenure)
@@ -111,12 +113,17 @@ class FakeSession(Session):
             roles=lambda limit: [],
             irregular_roles=list,
             history=lambda *_: [],
+            lease=lambda name: None,
         )
         self.ledger_reader = LedgerReader(cast(Any, ledger))
 
     @property
     def has_agent(self) -> bool:
         return True
+
+    @property
+    def answer_s(self) -> float:
+        return 0.0
 
     @property
     def rolled_back(self) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ Transfers, drains and pauses then run the same code in the fake as in a real clu
 
 from collections.abc import Collection, Iterator
 from itertools import count
+from math import ceil
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -81,11 +82,21 @@ class _FakeLeases(Leases):
     def latest(self, role: str, *, deadline: Deadline) -> list[m.Lease]:
         """Return the lease of the oldest running block, or else one that never proves a holder dead."""
         log = self._session.tenures(role)
+        if stored := self._blocks.voters.election_leases.get(role):
+            elected, expiry = stored
+            return [_lease(elected.node, elected.term, ceil(expiry.left_s()))]
         for lease in _running_leases(self._blocks):
             if lease.role == role:
                 return [_lease(lease.node, lease.term, _LEASE_S)]
         last_term = max((entry.term for entry in log if entry.claim.startswith(LEASED)), default=0)
         return [_lease(None, last_term, 0)]
+
+    def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
+        """Store the lease of an election, which is the only kind that expires in the fake."""
+        voters = self._blocks.voters
+        with voters.lock:
+            if term >= self.latest(role, deadline=deadline)[0].term:
+                voters.election_leases[role] = m.Leased(self._session.node, term), Deadline(lasts_s)
 
     def running(self, deadline: Deadline) -> list[tuple[m.RunningLease, ...]]:
         leases = _running_leases(self._blocks)

@@ -34,7 +34,7 @@ from polity_cli.system.clock import Deadline
 from tests.bench.autoscaling import measure_swaps
 from tests.bench.changes import measure_changes
 from tests.bench.consul import measure_beside_consul
-from tests.bench.election_time import measure_election_time
+from tests.bench.election_time import measure_election_time, measure_renewal
 from tests.bench.etcd import measure_beside_etcd, three_voters
 from tests.bench.failover import measure_successions
 from tests.bench.faults import measure_faults
@@ -67,6 +67,7 @@ ROLE = "bench"
 _BENCHMARKS = {
     "elections": "election latency, compared with a bare Serf query (the default)",
     "elect-time": "elections for a vacant, a held and a lost role, compared with the latest release",
+    "renewal": "`polity elect --lease` on the holder, compared with a repeated election",
     "lock-time": "time and memory of a lock, also on a terminal, compared with the latest release",
     "succession": "failover time of a role without a lease (needs root)",
     "changes": "clusters with many roles, and adding voters",
@@ -88,7 +89,7 @@ _BENCHMARKS = {
     "jobs": "many cron jobs that start in the same second",
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
-    "simulated": "the README's cron line on 10, 100 and 1,000 simulated nodes",
+    "simulated": "`polity elect --take-over` on 10, 100 and 1,000 simulated nodes",
     "spares": "real voters with the connections of 1,000 emulated spares",
     "fan-out": "announcements, status, doctor and a lost quorum with 1,000 emulated spares",
     "swaps": "unwanted stops while voters are replaced",
@@ -150,6 +151,8 @@ def main() -> None:
         measure_successions(report, 3 if options.quick else 10)
     elif options.what == "elect-time":
         measure_election_time(report, 20 if options.quick else 100)
+    elif options.what == "renewal":
+        measure_renewal(report, 5 if options.quick else 100)
     elif options.what == "lock-time":
         measure_lock_time(report, 6 if options.quick else 100)
     elif options.what == "start":

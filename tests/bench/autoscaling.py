@@ -41,7 +41,7 @@ def group(size, **options):
 
 
 def measure_growth(report, rounds):
-    """In each round, all nodes run the README's cron line at once for a vacant role."""
+    """In each round, all nodes run an election at once for a vacant role."""
     costs = []
     for size in _SIZES:
         with group(size) as (nodes, _):
@@ -99,7 +99,7 @@ def measure_joins(report, size, joins):
 
 
 def measure_scale_out(report, size):
-    """Grow to `size` nodes, and run the README's cron line everywhere before and after its holder dies."""
+    """Grow to `size` nodes, and run an election everywhere before and after its holder dies."""
     with group(VOTERS) as (nodes, children):
         started_s = time.monotonic()
         _grow(nodes, size)

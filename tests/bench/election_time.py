@@ -16,6 +16,9 @@ from tests.support.releases import LATEST, exported
 _CASES = "vacant", "held", "lost"
 _NOISE = 1.2
 """The ratio up to which an election counts as no slower."""
+_RENEWAL_AIM = 1.15
+_WARM_UPS = 2
+"""The first rounds win the roles and fill the caches."""
 _SETTLE_S = 0.03
 """Lets the voters save the previous announcement."""
 _PROGRAM = """
@@ -53,6 +56,27 @@ def measure_election_time(report, rounds):
             report.ratio(name, times_s[caller, case, "now"], times_s[caller, case, LATEST], _NOISE)
 
 
+def measure_renewal(report, rounds):
+    """Compares `polity elect --lease` on the holder with the latest release's repeated elections."""
+    with ExitStack() as stack:
+        source = exported(LATEST, Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        node = bootstrapped(stack.enter_context(DevCluster(3, voters="agent"))).nodes[0]
+        old = node.env | {"PYTHONPATH": str(source), "PYTHONSAFEPATH": "1"}
+        callers = {
+            "renewed": _command(node.env, "--lease", "90"),
+            "plain": _command(old),
+            "take-over": _command(old, "--take-over"),
+        }
+        times_s = defaultdict(list)
+        for _ in range(rounds + _WARM_UPS):
+            for role, elect in callers.items():
+                time.sleep(_SETTLE_S)
+                times_s[role].append(elect(role))
+    for kind in ("plain", "take-over"):
+        name = f"a renewal, to a repeated {kind} election of {LATEST}"
+        report.ratio(name, times_s["renewed"][_WARM_UPS:], times_s[kind][_WARM_UPS:], _RENEWAL_AIM)
+
+
 def _program(stack, env):
     pipe = subprocess.PIPE
     argv = [sys.executable, "-c", _PROGRAM]
@@ -65,10 +89,12 @@ def _program(stack, env):
     return elect
 
 
-def _command(env):
+def _command(env, *options):
     def elect(role):
         started_s = time.perf_counter()
-        code = subprocess.call([sys.executable, "-m", "polity_cli", "elect", role, "--quiet"], env=env)
+        code = subprocess.call(
+            [sys.executable, "-m", "polity_cli", "elect", role, "--quiet", *options], env=env
+        )
         assert code == (3 if role == "taken" else 0)
         return time.perf_counter() - started_s
 

@@ -4,6 +4,7 @@ One cluster grows to its size, and then serves for all parts. All nodes share th
 the times include the start of every node's processes, which real machines would do side by side.
 """
 
+import re
 import sys
 import time
 from itertools import accumulate, chain, zip_longest
@@ -12,12 +13,13 @@ from statistics import mean
 from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
 from tests.bench.group_start import SIZES, measure_group_start
 from tests.bench.nodes import VOTERS, await_calm, fleet, wait
-from tests.real.cluster.commands import NO, OK
+from tests.real.cluster.commands import NO, OK, ask
 from tests.real.cluster.cron_run import cron_run
+from tests.support.releases import ROOT
 
 DEFAULT_PART = "together"
 _README_PARTS = (DEFAULT_PART, "readme", "joins", "scale-out")
-PARTS = ("cost", "takeover", "cron", "dead-holder", "seats", "start", *_README_PARTS)
+PARTS = ("cost", "takeover", "cron", "dead-holder", "poller", "seats", "start", *_README_PARTS)
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -67,6 +69,8 @@ def measure_fleet(report, size, parts, is_quick):
             _measure_cron(report, nodes, 2 if is_quick else 3)
         if "dead-holder" in parts:
             _measure_dead_holder(report, nodes)
+        if "poller" in parts:
+            _measure_poller(report, nodes, is_quick)
         if "seats" in parts:
             _measure_seats(report, nodes)
         if "cost" in parts:
@@ -181,7 +185,7 @@ def _measure_cron(report, nodes, rounds):
 
 
 def _measure_dead_holder(report, nodes):
-    """The holder of an elected role loses power. Then the README's cron line starts on all other nodes."""
+    """The holder of an elected role loses power. Then all other nodes try to take over at once."""
     *others, holder = nodes.nodes
     wait(lambda: holder.polity("elect", "report").returncode == OK, "the first election")
     holder.pause()
@@ -198,6 +202,45 @@ def _measure_dead_holder(report, nodes):
     report.at_most(f"{what}: wrong results", abs(len(wins) - 1) + errors, 0, "", detail)
     report.at_most(f"{what}: Serf queries", nodes.queries() - queries, _FEW_QUERIES, "")
     holder.start()
+
+
+def _measure_poller(report, nodes, is_quick):
+    """All nodes run the README's poller once a minute, until the holder stops although its node is alive.
+
+    If it `is_quick`, the interval and the lease are a sixth of those.
+    """
+    command, lease_s = re.search(
+        r"polity (elect poller .*--lease) (\d+)", (ROOT / "README.md").read_text()
+    ).groups()
+    scale = 6 if is_quick else 1
+    arguments = *command.split(), str(int(lease_s) // scale)
+    holder, others = nodes.nodes[-1], nodes.nodes[:-1]
+    await_calm()
+    wait(lambda: holder.polity(*arguments).returncode == OK, "the first election")
+    minutes = (
+        ("the holder asks", nodes.nodes, 1),
+        ("its lease still runs", others, 0),
+        ("its lease has expired", others, 1),
+        ("the next minute", others, 1),
+    )
+    terms, first_s = [], time.monotonic()
+    for number, (state, group, winners) in enumerate(minutes):
+        time.sleep(max(0.0, first_s + number * 60 / scale - time.monotonic()))
+        queries = nodes.queries()
+        exits = cron_run(group, *arguments)
+        wins = [f"won after {it.after_s:.1f} s" for it in exits if it.code == OK]
+        errors = sum(it.code not in (OK, NO) for it in exits)
+        detail = (
+            f"{', '.join(wins) or 'no winner'}; {errors} errors; all exited after {exits[-1].after_s:.1f} s"
+        )
+        detail += f"; {nodes.queries() - queries} Serf queries"
+        what = f"{len(nodes.nodes)} nodes, poller, {state}: wrong results"
+        report.at_most(what, abs(len(wins) - winners) + errors, 0, "", detail)
+        terms.append(ask(holder, "who", "poller").data["term"])
+    moves = len(set(terms)) - 1
+    report.at_most(
+        f"{len(nodes.nodes)} nodes, poller: needless failovers", moves - 1, 0, "", f"terms {terms}"
+    )
 
 
 def _measure_seats(report, nodes):

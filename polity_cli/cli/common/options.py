@@ -153,6 +153,12 @@ def above_zero(_: click.Context, __: click.Parameter, value: float | None) -> fl
     return value
 
 
+def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
+    if value is not None and value % 1:
+        raise click.BadParameter("a lease must be in whole seconds, such as 2 or 3")
+    return None if value is None else int(value)
+
+
 def expand_home_option(_: click.Context, __: click.Parameter, path: str | None) -> str | None:
     """Expand a leading `~`, which no shell does in `--option=~/FILE`."""
     return None if path is None else expanded(path)

@@ -7,7 +7,15 @@ import click
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer, failure
 from polity_cli.cli.common.invocation import Invocation, open_invocation
-from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
+from polity_cli.cli.common.options import (
+    Command,
+    Options,
+    SecondsRange,
+    max_option,
+    reason_option,
+    whole_seconds,
+    with_options,
+)
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, undecided
 from polity_cli.core.client.explain import gone_word
@@ -27,7 +35,6 @@ from polity_cli.core.operations.seats import check_seats, note_on_quorum
 from polity_cli.core.operations.starting_agents import StartingAgents
 from polity_cli.errors import (
     BadInput,
-    Drained,
     FoundingRefused,
     LostElection,
     NoQuorum,
@@ -70,18 +77,28 @@ class _ElectCommand(Command):
     short_help="Elect this node as the leader for ROLE.",
     exits=(2, 3, 5, 6, 7, 8, 130),
     meanings={0: "this node holds the role"},
-    example="polity elect report --quiet --take-over && send-report",
+    example="polity elect report --quiet --lease 90 && send-report",
     explain_extra_arguments=_explain_extra_arguments,
 )
 @click.argument("role")
 @click.option("-q", "--quiet", is_flag=True, help="Print only errors, and a loss to a holder that is gone.")
+@click.option(
+    "--lease",
+    type=SecondsRange(1, 86_400),
+    metavar="DURATION",
+    callback=whole_seconds,
+    help="Keep ROLE only by asking again within this time, and replace a holder that has stopped asking. The "
+    "default --timeout is then 30.",
+)
 @click.option(
     "--take-over", is_flag=True, help="Replace a holder whose node is gone. The default --timeout is then 30."
 )
 @max_option
 @reason_option
 @with_options
-def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, options: Options) -> int:
+def elect(
+    role: str, quiet: bool, lease: int | None, take_over: bool, seats: int, reason: str, options: Options
+) -> int:
     """Try to make this node the holder of ROLE, until it resigns or is replaced.
 
     Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
@@ -98,10 +115,18 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
     --keep-on-failure once its lease has expired, but no other lock, job or service. It never overrides a
     pin, a pause or a drain.
 
+    With --lease, each success renews a lease, and until that expires, an election with --lease or --take-over
+    exits with 3 on every other node, even after a recall or a transfer. Choose a lease longer than the time
+    between two elections. The first win records ROLE as an election, which locks refuse until `polity resign`
+    or `polity forget`. From then on, this node replaces a holder whose lease has expired, or that has held
+    ROLE for DURATION without one, even if its node is alive. Without that record, --lease replaces a holder
+    only as --take-over does.
+
     The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
     command must never overlap, use `polity run` instead, which stops the command before the role moves.
     """
     check_seats(role, seats)
+    take_over = take_over or lease is not None
     if take_over and not options.has_timeout:
         options = options._replace(timeout=TAKE_OVER_TIMEOUT_S)
     with open_invocation("elect", options) as invocation:
@@ -110,11 +135,13 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         invocation.connect(reads_start_times=not (quiet or options.as_json))
         request = ElectionRequest(role, reason, retry=options.wait, suggests_take_over=not take_over)
         choice = SeatChoice(invocation.session, role, seats) if seats > 1 else None
-        failover = _new_take_over(invocation.session) if take_over else None
+        failover = _new_take_over(invocation.session, role, lease, seats) if take_over else None
         try:
             decision = _elect(invocation, request, choice, failover)
             answer = _answer(invocation.session, decision, choice)
-        except (Drained, NotEligible) as error:
+            if failover is not None and failover.note:
+                answer = answer._replace(note=failover.note)
+        except RoleTaken as error:  # a drain, `only_if`, or an earlier holder's lease
             answer = failure("elect", error)
         if not quiet:
             return invocation.report(answer)
@@ -122,10 +149,17 @@ def elect(role: str, quiet: bool, take_over: bool, seats: int, reason: str, opti
         return invocation.report(answer._replace(text="", note=""), is_error_shown=is_routine)
 
 
-def _new_take_over(session: Session) -> "TakeOver":
-    from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415 - slows a plain election
+def _new_take_over(
+    session: Session, role: str = "", lease_s: int | None = None, seats: int = 1
+) -> "TakeOver":
+    # Imported here, because these modules would slow down a plain election.
+    if lease_s is None:
+        from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415
 
-    return TakeOver(session)
+        return TakeOver(session)
+    from polity_cli.core.election.leased_election import LeasedElection  # noqa: PLC0415
+
+    return LeasedElection(session, role, lease_s, seats)
 
 
 def _is_routine_loss(
@@ -187,7 +221,7 @@ def _answer(session: Session, decision: RoleOutcome, choice: SeatChoice | None) 
 def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
     tenure = decision.outcome.tenure
     has_won = decision.outcome.verdict is Verdict.WON
-    # Only a successful --take-over replaces a holder. A plain win fills a vacancy.
+    # Only --take-over or --lease replaces a holder. A plain win fills a vacancy.
     previous_holder = decision.outcome.previous_holder if has_won else None
     text = note = ""
     if decision.error is None and tenure is not None:

@@ -11,12 +11,14 @@ from polity_cli.cli.common.options import Command, Options, max_option, reason_o
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
 from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.core.client.explain import error_of
+from polity_cli.core.consensus.active_roles import possible_roles
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.seat_choice import SeatChoice
+from polity_cli.core.operations import uses
 from polity_cli.core.operations.seats import Seat, check_seats
-from polity_cli.errors import BadInput, GuardFailed
+from polity_cli.errors import BadInput, GuardFailed, PolityError
 from polity_cli.services.maintenance.pin_checks import unless_pinned
 
 
@@ -46,6 +48,8 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     The command exits with status 0 if it released ROLE, 4 if ROLE was already vacant, and 3 if another node
     holds it, it is pinned or paused, or --term does not match. With --max, it releases all seats that this
     node holds, and exits with status 3 if only other nodes hold seats.
+
+    If ROLE was elected with --lease and no other seat is held, it is no longer recorded as an election.
     """
     check_seats(role, seats)
     if seats > 1 and term is not None:
@@ -72,7 +76,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         tenure = decision.outcome.tenure
         verdict = decision.outcome.verdict
         data = {**holder_and_term(tenure), "seats": seats_as_json(on_seats.changed) if on_seats else None}
-        text = ""
+        text = note = ""
         if tenure is not None and verdict is Verdict.GUARD and not tenure.stands_for_pause:
             error = _refusal(role, tenure, session.node, term)
             if on_seats is not None:
@@ -88,10 +92,25 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
                 f"{seat.role} is vacant (term {seat.tenure.term}); {session.node} has resigned"
                 for seat in resigned
             )
+            if not released:
+                note = _retire_election(invocation, role)
         # The watchdog shares stdout with the command of `polity run`, so its text goes to stderr.
         return invocation.report(
-            decision.answer(data, note=text) if released else decision.answer(data, text)
+            decision.answer(data, note=text) if released else decision.answer(data, text, note)
         )
+
+
+def _retire_election(invocation: Invocation, role: str) -> str:
+    """End the record of `polity elect --lease`, and return a note if that fails."""
+    try:
+        for name in possible_roles(role):
+            uses.retire_election(invocation.session, name, invocation.deadline)
+    except PolityError as error:
+        return (
+            f"could not check whether {role} is still recorded as an election: {error}. If it is no longer "
+            f"used, run `polity forget {shell_word(role)}`"
+        )
+    return ""
 
 
 def _resign_seats(invocation: Invocation, choice: SeatChoice, recall: Callable[..., Outcome]) -> RoleOutcome:

@@ -14,12 +14,6 @@ from polity_cli.roles.run.spec import HealthCheck
 _DEFAULTS = HealthCheck("")
 
 
-def whole_seconds(_: click.Context, __: click.Parameter, value: float | None) -> int | None:
-    if value is not None and value % 1:
-        raise click.BadParameter("a lease must be in whole seconds, such as 2 or 3")
-    return None if value is None else int(value)
-
-
 def health_options(work: str, consequence: str) -> Callable[[Function], Function]:
     """Add the health check options.
 

@@ -18,6 +18,7 @@ from polity_cli.cli.common.options import (
     max_option,
     reason_option,
     seconds_option,
+    whole_seconds,
     with_options,
 )
 from polity_cli.cli.common.quoted_command import suggesting_shell
@@ -33,7 +34,7 @@ from polity_cli.cli.runs.option_groups import (
     SlotOptions,
     grouped,
 )
-from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
+from polity_cli.cli.runs.options import health_of, health_options
 from polity_cli.core.consensus.slot import check_slot
 from polity_cli.errors import BadInput
 from polity_cli.preload import preload

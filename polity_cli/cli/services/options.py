@@ -12,8 +12,9 @@ from polity_cli.cli.common.options import (
     above_zero,
     add_options,
     max_option,
+    whole_seconds,
 )
-from polity_cli.cli.runs.options import health_of, health_options, whole_seconds
+from polity_cli.cli.runs.options import health_of, health_options
 from polity_cli.core.operations.seats import check_seats
 from polity_cli.core.wire.fence import Fence
 from polity_cli.roles.run.spec import Bounds, RunSpec, ServiceSpec

@@ -26,6 +26,8 @@ ENDED_WITH = "the command ended with "
 """The prefix of the reason that is logged when a command exits by itself. The exit code follows it."""
 HOLDER_GONE = "the holder was gone"
 """The prefix of the reason that is logged when automatic failover takes or recalls a role."""
+LEASE_OVER = "the lease of {holder} was over"
+"""The reason that is logged when a holder is replaced because its lease has expired."""
 ELECTED_BY_AGENT = "succession"
 """The reason that is logged when automatic failover fills a vacant role."""
 _RECOVERED_S = 3600

@@ -1,10 +1,10 @@
-"""Records whether a role is used for a service, a job or a lock.
+"""Records whether a role is used for a service, a job, a lock or an election with a lease.
 
 Voters store one *register* (the consensus state) per role. A role's use is recorded in an extra register,
 whose *name* consists of the role's hash and a description, such as `polity:use:HASH service 1`. No node ever
 holds that register, so lists of roles omit it, and membership changes copy it like any role.
-The register's slot serves as a counter, and the record is active while the counter is odd. No election
-depends on a record.
+The register's slot serves as a counter, and the record is active while the counter is odd. A record may
+decide whether a node asks for a role, but the voters' decision never depends on one.
 """
 
 import hashlib
@@ -23,23 +23,32 @@ class Kind(StrEnum):
     SERVICE = "service"
     JOB = "job"
     LOCK = "lock"
+    ELECTION = "election"
 
 
 class RoleUse(NamedTuple):
     """Describes how a role is used.
 
     `line` is a job's schedule, and is empty if its slots are not times. `zone` is empty if the time zone has
-    no name.
+    no name. Only an election has a `lease_s`.
     """
 
     kind: Kind
     seats: int = 1
     line: str = ""
     zone: str = ""
+    lease_s: int = 0
+
+    @property
+    def needs_runs(self) -> bool:
+        """Whether a process should hold the role, always or for each slot."""
+        return self.kind in (Kind.SERVICE, Kind.JOB)
 
     def name(self, role: str) -> str:
         """Return the name of the record. The schedule is omitted if it does not fit."""
         name = f"{stem_of(role)}{self.kind} {self.seats}"
+        if self.kind is Kind.ELECTION:
+            return f"{name} {self.lease_s}"
         full_name = f"{name} {self.zone or _NO_ZONE} {self.line}"
         fits = full_name.isascii() and full_name.isprintable() and len(full_name) <= MAX_ROLE_BYTES
         return full_name if self.line and fits else name
@@ -80,7 +89,9 @@ def uses_in(tenures: Mapping[str, Tenure]) -> dict[str, RoleUse]:
     for name, record in tenures.items():
         if name.startswith(PREFIX) and is_in_force(record):
             stem, kind, seats, zone, line = [*name.split(" ", 4), "", "", "", ""][:5]
-            if kind in tuple(Kind) and seats.isdecimal():
+            if kind == Kind.ELECTION and seats.isdecimal() and zone.isdecimal():
+                by_stem[f"{stem} "] = RoleUse(Kind.ELECTION, int(seats), lease_s=int(zone))
+            elif kind in tuple(Kind) and seats.isdecimal():
                 by_stem[f"{stem} "] = RoleUse(Kind(kind), int(seats), line, "" if zone == _NO_ZONE else zone)
     roles = (role for role in tenures if by_stem and not role.startswith(PREFIX))
     return {role: use for role in roles if (use := by_stem.get(stem_of(role)))}

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from polity_cli.core.client.explain import ADD_TAKE_OVER, gone_word
+from polity_cli.core.client.explain import ADD_TAKE_OVER
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
@@ -29,14 +29,14 @@ class SeatChoice:
     def elect(
         self, request: ElectionRequest, deadline: Deadline, take_over: "TakeOver | None" = None
     ) -> ElectionResult:
-        """Win one seat, unless this node holds one. `take_over` also tries seats whose holders are gone."""
+        """Win one seat, unless this node holds one. `take_over` also tries seats that others hold."""
         session = self._session
         names = seat_names(session, request.role, self._count, deadline)
         self.seating = seats_to_request(session, request.role, names, deadline)
         if take_over is not None:
             take_over.observe_also(seat.tenure.holder for seat in self.seating.held if seat.tenure.holder)
         refusal = None
-        for seat in self._seats_to_elect(take_over is not None):
+        for seat in self._seats_to_elect(take_over):
             self.name = seat.role
             for_seat = request._replace(role=seat.role, notes_holder=False)
             result = run_election(session, for_seat, deadline, take_over)
@@ -68,13 +68,14 @@ class SeatChoice:
             self.name, outcome = resigned
         return outcome
 
-    def _seats_to_elect(self, take_over: bool) -> list[Seat]:
+    def _seats_to_elect(self, take_over: "TakeOver | None") -> list[Seat]:
         """Return this node's seats, then the vacant ones. If there are none, return one to get its error."""
         vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
         candidates = [*self._own_seats(), *vacant]
-        if take_over:
-            members = self._session.members()
-            candidates += [seat for seat in self.seating.held if gone_word(seat.tenure, members)]
+        if take_over is not None:
+            candidates += [
+                seat for seat in self.seating.held if take_over.may_replace(seat.role, seat.tenure)
+            ]
         if self.seating.is_paused or not candidates:
             return self.seating.seats[:1]
         return candidates

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.operation import Outcome, Purpose
+from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.election.eligibility import check_eligibility
 from polity_cli.core.election.proposals import propose
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
@@ -29,11 +29,11 @@ if TYPE_CHECKING:
 def run_election(
     session: Session, request: ElectionRequest, deadline: Deadline, take_over: "TakeOver | None" = None
 ) -> ElectionResult:
-    """Try to make this node the holder of a role. With `take_over`, also replace a holder that is gone.
+    """Try to make this node the holder of a role. With `take_over`, also replace its holder if need be.
 
     Raises Drained and NotEligible if this node may not have the role, FoundingRefused if a cluster cannot be
-    bootstrapped, and the errors of any operation of a session. After a bootstrap, `session.bootstrapped` is
-    set.
+    bootstrapped, RoleTaken if it has won but an earlier holder's lease still runs, and the errors of any
+    operation of a session. After a bootstrap, `session.bootstrapped` is set.
     """
     check_unreserved(request.role)
 
@@ -50,15 +50,18 @@ def run_election(
     # 4. Ask the voters to accept this node. Of several candidates, at most one gets a quorum.
     outcome = eligibility.outcome or propose(session, request, deadline, eligibility.probe)
 
-    # 5. If the role was lost to a node that is gone, take it over.
     if take_over is not None:
-        final_outcome = take_over.replace_if_gone(request, outcome, deadline)
-        if final_outcome is None:
-            # The term has ended meanwhile. A plain election finds the new holder, or fills the vacancy.
-            return run_election(session, request, deadline)
-        outcome = final_outcome
+        # 5. If the role was lost to a node that is gone or has stopped asking, take it over. If that term has
+        # ended meanwhile, a plain election finds the new holder, or fills the vacancy.
+        replaced = take_over.replace(request, outcome, deadline)
+        outcome = replaced or run_election(session, request._replace(notes_holder=False), deadline).outcome
 
-    # 6. Turn anything but success into an error with a hint.
+        # 6. After a win, respect the previous holder's lease, and renew this node's.
+        is_win = outcome.verdict in (Verdict.WON, Verdict.HELD)
+        if is_win and not take_over.confirm(request, outcome, deadline):
+            return run_election(session, request, deadline, take_over)
+
+    # 7. Turn anything but success into an error with a hint.
     return _explain(session, request, outcome)
 
 

@@ -12,7 +12,7 @@ import hashlib
 import math
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from polity_cli.core.client.explain import gone_word, recall_command
 from polity_cli.core.client.session import Session
@@ -23,6 +23,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.election.absences import PRESENT, AbsenceTimer
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
+from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.proposals import release_for_drain, replace_holder
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.timing import SETTLE_S
@@ -33,11 +34,13 @@ from polity_cli.core.operations.holder_probe import probe_holder
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.transport.questions import Body
-from polity_cli.core.wire.report import REPORT, NodeReport
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.waits import waiting_for
+
+if TYPE_CHECKING:
+    from polity_cli.core.wire.report import NodeReport
 
 SERF_DOWN_S = 45.0
 """How long a holder's Serf agent must be down before the holder counts as gone.
@@ -64,7 +67,7 @@ _REQUESTS_PER_STEP = 6
 """The most requests to the voters that one step of a take-over normally needs."""
 
 
-class _Incumbent(NamedTuple):
+class Incumbent(NamedTuple):
     """The tenure that a candidate tries to end. `name` is its role or seat in the voters' spelling.
 
     `ledger_term` is the term in the local ledger at the start. It is higher than the tenure's if that ledger
@@ -81,7 +84,7 @@ class _HolderReturned(Exception):
     """Serf shows the holder again."""
 
 
-class _TermEnded(Exception):
+class TermEnded(Exception):
     """The role has a new term, usually because another candidate has had its turn first."""
 
 
@@ -92,6 +95,8 @@ class TakeOver:
     """
 
     def __init__(self, session: Session) -> None:
+        self.note = ""
+        """What the winner's user should know about the role."""
         self._session = session
         self._absences = AbsenceTimer(session)
         self._started_s = boottime_s()
@@ -102,7 +107,11 @@ class TakeOver:
         """Observe the holders of other seats too, so that a later seat need not wait for SETTLE_S again."""
         self._absences.add(holders)
 
-    def replace_if_gone(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
+    def may_replace(self, seat: str, tenure: Tenure) -> bool:
+        """Return whether a held seat is worth an election. This sends no query."""
+        return bool(gone_word(tenure, self._session.members()))
+
+    def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
         """Return the final outcome of an election, or None if the holder's term has ended meanwhile.
 
         Any outcome but a loss to a node that is gone is returned unchanged. A take-over is WON with a
@@ -114,10 +123,8 @@ class TakeOver:
         old = lost.tenure
         if lost.verdict is not Verdict.LOST or old is None or not gone_word(old, session.members()):
             return lost
-        assert old.holder is not None
-        name = session.name_of(request.role, holder=old.holder, deadline=deadline)
-        target = _Incumbent(name, old.holder, old, own_voter.confirmed(session, name).term)
-        self._absences.add([old.holder])
+        target = self._incumbent(request.role, old, deadline)
+        self._absences.add([target.holder])
         try:
             with waiting_for(f"confirmation that {target.holder} is gone"):
                 self._await_turn(target, deadline)
@@ -126,11 +133,38 @@ class TakeOver:
         except _HolderReturned:
             session.members()  # the error for a lost election shows the holder's status from this list
             return lost
-        except _TermEnded:
+        except TermEnded:
             if not deadline.left_s():
-                raise _out_of_time(target.holder) from None
+                raise self._out_of_time(target.holder) from None
             return None
-        return self._replace(request, target, deadline)
+        return self._transfer(request, target, f"{HOLDER_GONE} for {SETTLE_S:g} s", deadline)
+
+    def confirm(self, request: ElectionRequest, won: Outcome, deadline: Deadline) -> bool:
+        """Return whether this node may act on its win, or False if the term has already ended.
+
+        Raises RoleTaken while an earlier holder's lease runs, and the errors of an election.
+        """
+        seat = self._session.name_of(request.role, holder=self._session.node, deadline=deadline)
+        try:
+            return self._confirm(seat, won, deadline)
+        except NoQuorum:
+            if won.verdict is Verdict.HELD:
+                raise
+            # Reporting NoQuorum would suggest that nothing has changed.
+            raise OutcomeUnknown(
+                f"{self._session.node} has won {seat}, but could not confirm in time that it may act",
+                hint="repeat the election to get a definite result, and " + WAIT_LONGER,
+            ) from None
+
+    def _confirm(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
+        """Read the lease. The previous holder may have been recalled, or renewed it before the transfer."""
+        assert won.tenure is not None
+        if won.tenure.term == 1:
+            return True
+        lease = read_lease(self._session, seat, deadline)
+        if lease.left_s and lease.node != self._session.node and lease.term < won.tenure.term:
+            raise lease_still_runs(seat, won.tenure, lease)
+        return lease.term <= won.tenure.term
 
     def shows_life(self, holder: str, deadline: Deadline) -> bool:
         """Return whether a holder that Serf shows as gone still answers, or has just won an election.
@@ -145,7 +179,12 @@ class TakeOver:
                 return self._recent_win(holder, deadline) is not None
         return holder in self._living
 
-    def _await_turn(self, target: _Incumbent, deadline: Deadline) -> None:
+    def _incumbent(self, role: str, old: Tenure, deadline: Deadline) -> Incumbent:
+        assert old.holder is not None
+        name = self._session.name_of(role, holder=old.holder, deadline=deadline)
+        return Incumbent(name, old.holder, old, own_voter.confirmed(self._session, name).term)
+
+    def _await_turn(self, target: Incumbent, deadline: Deadline) -> None:
         """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         session = self._session
         present = {node.name for node in session.last_members if node.status in PRESENT}
@@ -162,7 +201,7 @@ class TakeOver:
             self._check_news(target, deadline)
             self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
 
-    def _why_holder_stays(self, role: str, target: _Incumbent, deadline: Deadline, retry: bool) -> str | None:
+    def _why_holder_stays(self, role: str, target: Incumbent, deadline: Deadline, retry: bool) -> str | None:
         """Run the checks of this node's turn, and return why the holder keeps the role, if it does."""
         session = self._session
         policy = only_if_of(session, role)
@@ -197,7 +236,7 @@ class TakeOver:
         # 6. This check must be the last one, because a later win goes unnoticed.
         return self._recent_win(target.holder, deadline)
 
-    def _holder_answers(self, target: _Incumbent, deadline: Deadline) -> bool:
+    def _holder_answers(self, target: Incumbent, deadline: Deadline) -> bool:
         """Return whether the holder answers a probe. Raises NoQuorum if Serf never has room for one."""
         while (answers := probe_holder(self._session, target.name, target.holder, deadline)) is None:
             self._gone_since_s(target, deadline)
@@ -206,32 +245,32 @@ class TakeOver:
                 raise _serf_overloaded(target.holder)
         return answers
 
-    def _check_term(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
-        """Raise _TermEnded unless a quorum still shows the old term."""
+    def _check_term(self, target: Incumbent, deadline: Deadline, retry: bool) -> None:
+        """Raise TermEnded unless a quorum still shows the old term."""
         with self._asking_voters(target, deadline):
             tenure = self._session.tenure_of(target.name, deadline=deadline, retry=retry)
         if tenure.term != target.tenure.term:
-            raise _TermEnded
+            raise TermEnded
 
-    def _check_news(self, target: _Incumbent, deadline: Deadline) -> None:
-        """Raise _TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
+    def _check_news(self, target: Incumbent, deadline: Deadline) -> None:
+        """Raise TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
         session = self._session
         if own_voter.confirmed(session, target.name).term > max(target.ledger_term, target.tenure.term):
-            raise _TermEnded
+            raise TermEnded
         if not own_voter.has_ledger(session):  # another user runs the agent
             tenure = read_directly(session, target.name, deadline.within(ANSWER_S))
             if tenure is not None and tenure.term != target.tenure.term:
-                raise _TermEnded
+                raise TermEnded
 
-    def _check_unchanged(self, target: _Incumbent, deadline: Deadline, retry: bool) -> None:
-        """Raise _HolderReturned or _TermEnded. The term is not worth another Serf query."""
+    def _check_unchanged(self, target: Incumbent, deadline: Deadline, retry: bool) -> None:
+        """Raise _HolderReturned or TermEnded. The term is not worth another Serf query."""
         self._gone_since_s(target, deadline)
         if is_direct(self._session):
             self._check_term(target, deadline, retry)
         else:
             self._check_news(target, deadline)
 
-    def _gone_since_s(self, target: _Incumbent, deadline: Deadline) -> float:
+    def _gone_since_s(self, target: Incumbent, deadline: Deadline) -> float:
         """Observe the holder until its absence counts, and return when that began. Raises _HolderReturned."""
         while True:
             self._absences.observe(deadline)
@@ -241,17 +280,17 @@ class TakeOver:
                 return since_s
             self._pause(target, OBSERVE_EVERY_S, deadline)
 
-    def _pause(self, target: _Incumbent, seconds: float, deadline: Deadline) -> None:
+    def _pause(self, target: Incumbent, seconds: float, deadline: Deadline) -> None:
         """Sleep between two observations. Raises NoQuorum at the deadline, or if the election is stopped."""
         if self._session.stop.wait(min(seconds, deadline.left_s())) or not deadline.left_s():
-            raise _out_of_time(target.holder)
+            raise self._out_of_time(target.holder)
 
     def _has_time_for_voters(self, deadline: Deadline) -> bool:
         """Return whether healthy voters would complete a step that starts now."""
         return deadline.left_s() >= ANSWER_S + _REQUESTS_PER_STEP * self._session.answer_s
 
     @contextmanager
-    def _asking_voters(self, target: _Incumbent, deadline: Deadline) -> Iterator[None]:
+    def _asking_voters(self, target: Incumbent, deadline: Deadline) -> Iterator[None]:
         """Run a step that reads from the voters. Its error blames them only if they had time to answer."""
         had_time = self._has_time_for_voters(deadline)
         try:
@@ -260,9 +299,9 @@ class TakeOver:
         except NoQuorum:
             if had_time or deadline.left_s():
                 raise
-            raise _out_of_time(target.holder) from None
+            raise self._out_of_time(target.holder) from None
 
-    def _objection(self, target: _Incumbent, deadline: Deadline, retry: bool) -> str | None:
+    def _objection(self, target: Incumbent, deadline: Deadline, retry: bool) -> str | None:
         """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
         session = self._session
         with self._asking_voters(target, deadline):
@@ -284,13 +323,15 @@ class TakeOver:
             "alive again within about a minute"
         )
 
-    def _replace(self, request: ElectionRequest, target: _Incumbent, deadline: Deadline) -> Outcome | None:
-        reason = f"{HOLDER_GONE} for {SETTLE_S:g} s" + (f": {request.reason}" if request.reason else "")
+    def _transfer(
+        self, request: ElectionRequest, target: Incumbent, cause: str, deadline: Deadline
+    ) -> Outcome | None:
+        reason = cause + (f": {request.reason}" if request.reason else "")
         request = request._replace(role=target.name, reason=reason)
         had_time = self._has_time_for_voters(deadline)
         outcome = replace_holder(self._session, request, target.tenure, deadline)
         if outcome.tenure is None and not had_time and not deadline.left_s():
-            raise _cut_short(target) if outcome.may_take_effect else _out_of_time(target.holder)
+            raise _cut_short(target) if outcome.may_take_effect else self._out_of_time(target.holder)
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
             return None
         if outcome.verdict is not Verdict.TRANSFERRED:
@@ -298,6 +339,13 @@ class TakeOver:
         assert outcome.tenure is not None
         _release_if_drained(self._session, target.name, outcome.tenure, deadline)
         return outcome._replace(verdict=Verdict.WON, previous_holder=target.holder)
+
+    def _out_of_time(self, holder: str) -> NoQuorum:
+        return NoQuorum(
+            f"could not confirm in time that {holder} is gone, so this node did not take over",
+            hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s. Trying to "
+            "reach it then takes several more seconds; " + WAIT_LONGER,
+        )
 
 
 def turn_s(node: str, present: Collection[str], role: str) -> float:
@@ -318,14 +366,6 @@ def _shuffle_key(role: str, node: str) -> bytes:
     return hashlib.sha256(f"{role} {node}".encode(errors="surrogateescape")).digest()
 
 
-def _out_of_time(holder: str) -> NoQuorum:
-    return NoQuorum(
-        f"could not confirm in time that {holder} is gone, so this node did not take over",
-        hint=f"Serf must show it gone, and a quorum of the voters alive, for {SETTLE_S:g} s. Trying to reach "
-        "it then takes several more seconds; " + WAIT_LONGER,
-    )
-
-
 def _serf_overloaded(holder: str) -> NoQuorum:
     return NoQuorum(
         f"could not check whether {holder} still answers, because Serf is overloaded with queries, so this "
@@ -334,7 +374,7 @@ def _serf_overloaded(holder: str) -> NoQuorum:
     )
 
 
-def _cut_short(target: _Incumbent) -> OutcomeUnknown:
+def _cut_short(target: Incumbent) -> OutcomeUnknown:
     return OutcomeUnknown(
         f"the time ran out while this node was taking {target.name} over from {target.holder}, which may "
         "still take effect",
@@ -342,8 +382,10 @@ def _cut_short(target: _Incumbent) -> OutcomeUnknown:
     )
 
 
-def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
+def _report_of(session: Session, node: str, deadline: Deadline) -> "NodeReport | None":
     """Return the report of a node's agent, or None if that does not answer over a direct connection."""
+    from polity_cli.core.wire.report import REPORT, NodeReport  # noqa: PLC0415 - slows the holder's election
+
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
     return NodeReport.of(answers[node]) if node in answers else None
@@ -374,7 +416,8 @@ def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline)
     # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.
     if is_drained(session, old.holder, deadline, role=seat):
         return f"{old.holder} is drained for maintenance; see `polity status`"
-    if any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline)):
+    has_run = any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline))
+    if has_run or read_lease(session, seat, deadline).left_s:
         return "a lease on it has not expired; see `polity status`"
     return None
 

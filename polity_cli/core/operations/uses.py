@@ -1,4 +1,4 @@
-"""Records and clears whether a role is a service, a job or a lock (`consensus/uses.py`)."""
+"""Records and clears what a role is used for (`consensus/uses.py`)."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -10,7 +10,7 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import FORGOTTEN, VACANT, Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.reports import clear_role
+from polity_cli.core.operations.seats import read_seats
 from polity_cli.core.operations.waiters import has_voting_ledger
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import Deadline
@@ -21,7 +21,8 @@ def record(
 ) -> None:
     """Record the use of a role of which a node has `won` a seat, if that is new. Raises PolityError.
 
-    A lock never replaces another recorded use, because people also run a job or a service by hand.
+    A lock never replaces another recorded use, because people also run a job or a service by hand. Only a
+    run that has won the role replaces the record of an election.
     """
     name = use.name(role)
     # This node's voter may have been away when the role was forgotten.
@@ -37,8 +38,47 @@ def record(
     lock_stem = f"{uses.stem_of(role)}{Kind.LOCK}"
     if use.kind is Kind.LOCK and any(not other.startswith(lock_stem) for other in others):
         return
+    if won.holder != session.node and _is_election(_use_in(others, role)):
+        return
     # Clear the old records first. If this is interrupted, no record is left, and the next run starts over.
     _toggle(session, others | {name: own}, deadline)
+
+
+def record_election(
+    session: Session, role: str, use: RoleUse, deadline: Deadline, *, updates: bool
+) -> RoleUse:
+    """Record a role as an election, and return its use. Raises PolityError.
+
+    A job or a service keeps its record, so that a stray election cannot stop it. Without `updates`, so does
+    another election.
+    """
+    records = active_records(session, role, deadline)
+    old = _use_in(records, role)
+    if old is not None and (old == use or old.needs_runs or (_is_election(old) and not updates)):
+        return old
+    name = use.name(role)
+    records.pop(name, None)
+    own = session.tenure_of(name, deadline=deadline)
+    _toggle(session, records if uses.is_in_force(own) else records | {name: own}, deadline)
+    return use
+
+
+def retire_election(session: Session, role: str, deadline: Deadline) -> None:
+    """Deactivate the record of an election, unless a seat is still held. Raises PolityError."""
+    role = session.name_of(role, deadline=deadline)
+    records = active_records(session, role, deadline)
+    if _is_election(_use_in(records, role)):
+        seating = read_seats(session, role, [role], deadline)
+        if not (seating.held or seating.above):
+            _toggle(session, records, deadline)
+
+
+def _use_in(records: Mapping[str, Tenure], role: str) -> RoleUse | None:
+    return uses.uses_in({role: VACANT, **records}).get(role)
+
+
+def _is_election(use: RoleUse | None) -> bool:
+    return use is not None and use.kind is Kind.ELECTION
 
 
 def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> RoleUse | None:
@@ -49,14 +89,13 @@ def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool 
     """
     if trust_ledger and not _may_have_record(session, role, deadline):
         return None
-    records = active_records(session, role, deadline)
-    return uses.uses_in({role: VACANT, **records}).get(role)
+    return _use_in(active_records(session, role, deadline), role)
 
 
 def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> bool:
     """Return whether a role is recorded as a job or a service. Raises PolityError."""
     use = read(session, role, deadline, trust_ledger=trust_ledger)
-    return use is not None and use.kind is not Kind.LOCK
+    return use is not None and use.needs_runs
 
 
 def is_service(session: Session, role: str, deadline: Deadline) -> bool:
@@ -67,16 +106,21 @@ def is_service(session: Session, role: str, deadline: Deadline) -> bool:
     return use is not None and use.kind is Kind.SERVICE
 
 
+def is_election(session: Session, role: str, deadline: Deadline) -> bool:
+    """Ask a quorum whether a role is recorded as an election. Raises PolityError."""
+    return _is_election(read(session, role, deadline, trust_ledger=False))
+
+
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
     """Call `Session.forget`, and deactivate the role's use record so that the name can be reused."""
+    from polity_cli.core.operations.reports import clear_role  # noqa: PLC0415 - slows an election
+
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
     was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
     if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:
         with suppress(PolityError):  # the record of a forgotten role is ignored anyway
             role = session.name_of(role, deadline=deadline)
-            if _may_have_record(session, role, deadline) and (
-                records := active_records(session, role, deadline)
-            ):
+            if records := active_records(session, role, deadline):
                 clear_role(session, role)
                 _toggle(session, records, deadline)
     return outcome

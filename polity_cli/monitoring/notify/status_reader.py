@@ -8,7 +8,6 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import Dialer
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.slot import NO_SLOT
-from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import NodeReport, WorkReport, options_of
 from polity_cli.errors import NoQuorum, NotFounded
 from polity_cli.monitoring.notify.journal import IncidentKind
@@ -119,9 +118,9 @@ class StatusReader:
 
 def _has_work(view: StatusView) -> bool:
     """Return whether this node knows of a service or a job. That needs no quorum."""
-    kinds = {facts.use.kind for facts in view.facts if facts.use}
+    needs_runs = any(facts.use.needs_runs for facts in view.facts if facts.use)
     has_slots = any(facts.seats[0].tenure.slot != NO_SLOT for facts in view.facts)
-    return has_slots or bool(kinds - {Kind.LOCK}) or any(report.work for report in view.reports.values())
+    return has_slots or needs_runs or any(report.work for report in view.reports.values())
 
 
 def _retries(view: StatusView) -> dict[str, Retries]:

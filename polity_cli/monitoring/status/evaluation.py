@@ -4,8 +4,8 @@
 by subject in the `*_problems.py` modules, and `kinds.py` explains how to add one. They make no queries, and
 the caller supplies the time.
 
-An error requires positive evidence. If a role is not recorded as a service or a job, its purpose is unknown,
-so it causes an error only when a command failed or was interrupted in its slot.
+An error requires positive evidence. If a role has no recorded use, its purpose is unknown, so it causes an
+error only when a command failed or was interrupted in its slot.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -14,6 +14,7 @@ from polity_cli.core.consensus.slot import NO_SLOT
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import NodeReport
 from polity_cli.monitoring.status.definition_problems import with_differences
+from polity_cli.monitoring.status.elections import election_problems
 from polity_cli.monitoring.status.evidence import with_view
 from polity_cli.monitoring.status.holder_problems import row_of, stuck_holders
 from polity_cli.monitoring.status.job_problems import evaluate_job
@@ -141,9 +142,10 @@ class _RoleTable:
     def _add_other(self, facts: RoleFacts) -> list[Problem]:
         """Add a lock or a `polity elect` role. If it is paused, it is listed only under maintenance."""
         if any(seat.is_held for seat in facts.seats):
-            is_idle = any(seat.idle for seat in facts.seats)
+            is_idle = any(
+                seat.idle or seat.election_fault is ProblemKind.LEASE_EXPIRED for seat in facts.seats
+            )
             self.held.append(row_of(facts, ServiceState.IDLE if is_idle else ServiceState.HELD))
-            return list(stuck_holders(facts))
-        if not any(seat.tenure.is_paused for seat in facts.seats):
+        elif not any(seat.tenure.is_paused for seat in facts.seats):
             (self.leaderless if facts.seats[0].tenure.is_leaderless else self.vacant).append(facts.role)
-        return []
+        return [*stuck_holders(facts), *election_problems(facts)]

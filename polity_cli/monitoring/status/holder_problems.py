@@ -28,7 +28,7 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
             yield halted
         elif seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)
-        elif seat.gone:
+        elif seat.gone and not seat.election_fault:
             yield _holder_gone_problem(facts.role, seat)
         elif _is_suspended(facts, seat):
             yield _suspended_problem(facts.role, seat, level_if_idle)

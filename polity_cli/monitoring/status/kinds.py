@@ -59,6 +59,10 @@ class ProblemKind(StrEnum):
     SUSPENDED = "suspended"
     HALTED = "halted"
 
+    # Elected roles: `elections.py`
+    LEASE_EXPIRED = "lease_expired"
+    HOLDER_SILENT = "holder_silent"
+
     # What `polity service add` has set up: `setup_problems.py`
     UNGUARDED = "unguarded"
     DOUBLE_MOUNT = "double_mount"

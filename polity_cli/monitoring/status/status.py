@@ -262,8 +262,8 @@ class Status:
             "waiting": self._survey.waiting.get(seat.name),
             "idle": None if seat.idle is None else str(seat.idle),
             "recall": recall_command(seat.name, seat.tenure) if is_stuck else None,
-            "is_elected": seat.is_held and facts.use is None and not seat.tenure.is_of_a_run,
-            "is_leaderless": facts.use is None and seat.tenure.is_leaderless,
+            "is_elected": facts.is_elected(seat),
+            "is_leaderless": facts.may_be_elected and seat.tenure.is_leaderless,
         }
 
 

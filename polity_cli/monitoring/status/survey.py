@@ -17,6 +17,7 @@ from polity_cli.core.operations.reports import NOW_S, cluster_time, read_reports
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.wire.report import NodeReport
 from polity_cli.monitoring.status.changes import RecentChanges
+from polity_cli.monitoring.status.elections import ElectedRoles
 from polity_cli.monitoring.status.evaluation import evaluate
 from polity_cli.monitoring.status.idle import IdleCause, IdleRoles
 from polity_cli.monitoring.status.node_problems import VoterHealth, is_clock_right
@@ -72,6 +73,7 @@ class StatusSurvey:
         self._is_once = is_once
         self._max_age_s = NOW_S if is_once else _MAX_INSPECTION_AGE_S
         self._idle = IdleRoles(self._now)
+        self._elected = ElectedRoles()
         self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
         self.marks: Mapping[str, SeatFacts] = {}
@@ -128,7 +130,11 @@ class StatusSurvey:
                 pin=self._pin_of(session, name, listed) if may_ask else None,
             )
             seats_by_role[roles.role_of[name]].append(seat)
-        return [RoleFacts(role, roles.uses.get(role), seats) for role, seats in seats_by_role.items()]
+        facts = [RoleFacts(role, roles.uses.get(role), seats) for role, seats in seats_by_role.items()]
+        if not may_ask:
+            return facts
+        deadline = Deadline(_ONE_SHOT_TIMEOUT_S if self._is_once else _IDLE_TIMEOUT_S)
+        return self._elected.with_faults(session, facts, view, self._now(), deadline)
 
     def evaluate(self, facts: Iterable[RoleFacts], voters: VoterHealth | None = None) -> Work:
         return evaluate(facts, self._view, self._asked_at, voters, self.marks)

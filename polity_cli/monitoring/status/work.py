@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.consensus.uses import RoleUse
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.view.view import View
@@ -59,6 +59,8 @@ class SeatFacts(NamedTuple):
     left_on: str | None = None
     """A node that no longer holds the role, but may still be running the service from an earlier term."""
     pin: Pin | None = None
+    election_fault: str | None = None
+    """The `ProblemKind` that `elections.py` has found."""
 
     @property
     def is_held(self) -> bool:
@@ -111,6 +113,15 @@ class RoleFacts(NamedTuple):
     may_be_elsewhere: bool = False
     """Whether a live node sends no report, so that the role may be set up there too."""
     view: View = View()
+
+    @property
+    def may_be_elected(self) -> bool:
+        """Whether the role is recorded as an election, or not at all."""
+        return self.use is None or self.use.kind is Kind.ELECTION
+
+    def is_elected(self, seat: SeatFacts) -> bool:
+        """Return whether a seat is held without a process: after an election, or as a kept lock."""
+        return self.may_be_elected and seat.is_held and not seat.tenure.is_of_a_run
 
     @property
     def origin(self) -> str:

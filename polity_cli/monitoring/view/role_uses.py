@@ -11,7 +11,7 @@ HAND_OVER_S = 10
 
 def effective_use(recorded: RoleUse | None, reported: Iterable[WorkReport]) -> RoleUse | None:
     """Return what a role is for. Reports count too, because only the first holder records the use."""
-    if recorded is not None and recorded.kind is not Kind.LOCK:
+    if recorded is not None and recorded.needs_runs:
         return recorded
     for work in reported:
         if should_run(work):

@@ -22,6 +22,7 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.election.leases import read_lease
 from polity_cli.core.election.timing import SETTLE_S
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.drains import is_drained
@@ -259,6 +260,13 @@ class FailoverManager:
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
         try:
+            name = own_voter.name_of(session, role)
+            if action is Action.REPLACE and (
+                left_s := read_lease(session, name, new_deadline(session)).left_s
+            ):
+                self._views[role] = view._replace(retry_s=boottime_s() + left_s)
+                logger.info("%s: not taken over, because its lease runs for another %d s", role, left_s)
+                return
             if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
                 level = logging.DEBUG if view.failures else logging.INFO

@@ -10,7 +10,7 @@ import signal
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.core.consensus.history import ENDED_WITH, HOLDER_GONE, UNHEALTHY, HistoryEntry
+from polity_cli.core.consensus.history import ENDED_WITH, HOLDER_GONE, LEASE_OVER, UNHEALTHY, HistoryEntry
 from polity_cli.roles.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
@@ -87,7 +87,7 @@ def drained(why: str) -> str:
 
 def lease_over(holder: str | None) -> str:
     """Return the reason for a failover. Unlike the others, it is stored with the next holder's tenure."""
-    return f"the lease of {holder} was over"
+    return LEASE_OVER.format(holder=holder)
 
 
 class Cause(Enum):

@@ -5,7 +5,9 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
+from polity_cli.core.operations.seats import split_seat
 from polity_cli.errors import BadInput, PolityError
+from polity_cli.hints import Hint
 from polity_cli.roles.run.slots.clocks import follows_other_schedule
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
@@ -15,6 +17,35 @@ from polity_cli.system.log import logger
 
 class RecordedAsService(BadInput):
     """A command has to start over as a service. The user sees this only if its options prevent that."""
+
+
+class RecordedAsElection(BadInput):
+    """A lock was refused, because the role is for an election. Unlike a conflict, this is never silent."""
+
+
+def recorded_as_election(role: str) -> RecordedAsElection:
+    word = shell_word(role)
+    return RecordedAsElection(
+        f"{role} is recorded as an election with a lease, so it cannot be a lock; nothing was started",
+        hint=Hint(
+            f"to run a command only on the leader, use `polity who --self --quiet {word} && COMMAND`",
+            for_library=f"to run code only on the leader, check `polity.query_role({role!r}) == polity.node`",
+        )
+        + f". To end the election, run `polity resign {word}` on its holder, or `polity forget {word}` "
+        "if it is vacant",
+    )
+
+
+def check_no_election(session: Session, spec: RunSpec, tenure: Tenure, *, is_won: bool = False) -> None:
+    """Raise RecordedAsElection for a lock that has found or won `tenure`, if the role is recorded as one.
+
+    A lock that only meets or follows other runs sends no query. Raises PolityError.
+    """
+    may_be_election = not (tenure.released or tenure.term == 1) if is_won else tenure.may_be_elected
+    if spec.kind is Kind.LOCK and may_be_election:
+        role = split_seat(spec.role)[0] if spec.seat > 1 else spec.role
+        if uses.is_election(session, role, Deadline(spec.query_timeout_s)):
+            raise recorded_as_election(role)
 
 
 def check_recorded_kind(session: Session, role: str, spec: RunSpec, deadline: Deadline) -> None:

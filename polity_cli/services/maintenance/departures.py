@@ -9,10 +9,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.active_roles import is_internal
 from polity_cli.core.consensus.drain_marks import roles_in
 from polity_cli.core.consensus.places import is_place
 from polity_cli.core.consensus.tenure import VOTER_LIST, Tenure
-from polity_cli.core.consensus.work_locks import is_lock
 from polity_cli.core.operations.waiters import has_local_queues, queue_of
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum, StillWorking
@@ -78,7 +78,7 @@ class LeavingCommands:
             is_complete = all(lease.role != VOTER_LIST for lease in listed)
         named = [lease for lease in listed if lease.role != VOTER_LIST]
         for lease in named:
-            if lease.node == self._node and not (is_place(lease.role) or is_lock(lease.role)):
+            if lease.node == self._node and not (is_place(lease.role) or is_internal(lease.role)):
                 self._seen.add((lease.role, lease.term))
         if not is_complete:
             self._queried |= {(lease.role, lease.term) for lease in named}

@@ -524,7 +524,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         _HOLDER,
         Key("term", "count?", _TERM),
         Key("candidate", "text", "the node that ran the election"),
-        Key("previous_holder", "text?", "the node that `--take-over` has replaced"),
+        Key("previous_holder", "text?", "the node that `--take-over` or `--lease` has replaced"),
         _SEATS,
         *OPERATION,
     ),

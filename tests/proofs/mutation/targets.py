@@ -15,7 +15,9 @@ _MODULES = {
         client/cluster_choice operations/existing_cluster client/large_groups client/stale_nodes
         membership/auto_bootstrap operations/census
     """,
-    "the take-over": "client/sightings transport/sightings election/take_over",
+    "the take-over": """
+        client/sightings transport/sightings election/take_over election/leases election/leased_election
+    """,
     "drains": """
         consensus/drain_marks operations/drains election/eligibility client/vacancy_probe
         election/steps election/proposals

@@ -59,6 +59,7 @@ def all_bugs() -> dict[str, Bug]:
         "other_clusters",
         "group_start",
         "take_over",
+        "leased_elections",
         "new_address",
         "log_copies",
         "outside_work",

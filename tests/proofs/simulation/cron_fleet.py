@@ -1,4 +1,4 @@
-"""The README's cron line on every node of a simulated cluster of any size.
+"""`polity elect --take-over` from cron on every node of a simulated cluster of any size.
 
 Five nodes vote, and the others are spares. The election, the choice between the agent and Serf, the agent's
 routing and the voters' rules are the shipped code. These limits are modelled:

@@ -1,4 +1,4 @@
-"""The README's cron line has one winner, and its cost grows no faster than the cluster."""
+"""An election from cron has one winner, and its cost grows no faster than the cluster."""
 
 import pytest
 

@@ -12,7 +12,7 @@ import time
 from importlib import import_module
 from typing import NamedTuple
 
-_PRELOADED = "polity_cli.cli.roles.elect", "polity_cli.core.election.take_over"
+_PRELOADED = "polity_cli.cli.roles.elect", "polity_cli.core.election.leased_election"
 
 
 class Exit(NamedTuple):

@@ -69,7 +69,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     follow(site, "From a shell")
 
     # db1 gets the role, so that its death makes cron take over.
-    db1.do(as_ops("polity elect poller"))
+    db1.do(as_ops("polity elect poller --lease 90"))
     crontab = "".join(blocks("guides/elections", "crontab")[:2]).replace("0 3 * * *", "* * * * *")
     on_all(site, as_ops(f"(crontab -l; printf %s {shlex.quote(crontab)}) | crontab -"))
     db3.install("/etc/cron.d/control", "* * * * * ops echo cron can send mail\n")
@@ -107,7 +107,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     assert 1 <= len(reports) <= len(before) + 1  # the entries were added at about the same time
     assert {name for (name,) in before} == {"db1"}
     site.pull_plug(db1)
-    wait_for(lambda: calls(site, "poll-queue") != before, 150, "a poll from another node")
+    wait_for(lambda: calls(site, "poll-queue") != before, 210, "a poll from another node")
     wait_until_cron_is_idle()
     after = calls(site, "poll-queue")[len(before) :]
     assert calls(site, "send-report")[len(reports) :] in ([["db2"]], [["db3"]])

@@ -22,7 +22,7 @@ from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_er
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, gives_up_on, seems_alive
-from polity_cli.roles.run.use import is_held_by_election
+from polity_cli.roles.run.use import check_no_election, is_held_by_election
 from polity_cli.system.clock import Deadline
 
 
@@ -123,6 +123,7 @@ class Candidacy:
         lock.clear()  # if the next query fails, the agent must not release a role that another run is using
         if has_other_local_run(session, spec.role, held, Deadline(spec.query_timeout_s)):
             raise _invisible_run_error(spec.role, session.node)
+        check_no_election(session, spec, held)
         if spec.would_end_election and lock.earlier_halt is None:
             role = split_seat(spec.role)[0] if spec.seat > 1 else spec.role
             if is_held_by_election(session, role, spec.role, held, Deadline(spec.query_timeout_s)):

@@ -14,7 +14,13 @@ from polity_cli.roles.run.reasons import NOT_STARTED
 from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone, future_slot
 from polity_cli.roles.run.stages import Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s
-from polity_cli.roles.run.use import RecordedAsService, check_recorded_kind, record_use
+from polity_cli.roles.run.use import (
+    RecordedAsElection,
+    RecordedAsService,
+    check_no_election,
+    check_recorded_kind,
+    record_use,
+)
 from polity_cli.system.clock import Deadline
 
 
@@ -34,7 +40,7 @@ def check_permitted(attempt: Attempt, won: Won) -> Permitted:
 
 
 def _release_unless_permitted(run: RunParts, session: Session, held: HeldRole) -> None:
-    """Release the role and raise an error if the node is drained, or the role is paused or a service's."""
+    """Release the role and raise an error if the node is drained, or the role is paused or no lock."""
     role = run.progress.role
     deadline = Deadline(held.spec.query_timeout_s)
     try:
@@ -42,7 +48,8 @@ def _release_unless_permitted(run: RunParts, session: Session, held: HeldRole) -
         if held.spec.seat != 1:  # a pause occupies seat 1
             check_unpaused(session, role, deadline)
         check_recorded_kind(session, role, held.spec, deadline)
-    except (Drained, Paused, RecordedAsService) as error:
+        check_no_election(session, held.spec, held.tenure, is_won=True)
+    except (Drained, Paused, RecordedAsElection, RecordedAsService) as error:
         # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a failure.
         reason = NOT_STARTED if held.spec.is_job else f"{NOT_STARTED}: {error}"
         run.releaser.before_start(held, reason, released=run.progress.is_free or held.tenure.released)

@@ -7,7 +7,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.direct_reads import not_waiting_for_agent
 from polity_cli.core.operations.own_voter import note_on_case
 from polity_cli.core.wire.report import Halt, Phase
-from polity_cli.errors import LostElection, NotFounded
+from polity_cli.errors import LostElection, NoQuorum, NotFounded
 from polity_cli.roles.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.roles.run.conflicts import halted_here_error
 from polity_cli.roles.run.frontend import not_started
@@ -17,7 +17,7 @@ from polity_cli.roles.run.releasing import abandoned_roles
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import Locked, Permitted, Won
-from polity_cli.roles.run.use import record_use_if_held_permanently
+from polity_cli.roles.run.use import check_no_election, record_use_if_held_permanently
 from polity_cli.roles.run.waiting.seat_choice import stored_spelling
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
@@ -40,6 +40,8 @@ def win(attempt: Attempt, locked: Locked) -> Won | None:
     except LostElection:
         if run.candidacy.winning_tenure is not None and not spec.wait:  # a waiter does this itself
             record_use_if_held_permanently(session, spec, run.candidacy.winning_tenure)
+            with suppress(NoQuorum):  # the loss is certain
+                check_no_election(session, spec, run.candidacy.winning_tenure)
         raise
     if tenure is None:
         return None

@@ -5,12 +5,13 @@ from math import inf
 
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.gate import Caller
 from polity_cli.core.operations.seats import note_on_quorum, seats_to_request
 from polity_cli.errors import NotFounded, PolityError
 from polity_cli.roles.run.conflicts import all_seats_error, already_running_error, lost_election_error
 from polity_cli.roles.run.run_locks import has_runner
-from polity_cli.roles.run.use import record_use_if_held_permanently
+from polity_cli.roles.run.use import check_no_election, record_use_if_held_permanently
 from polity_cli.roles.run.waiting.queue import own_address
 from polity_cli.roles.run.waiting.seats import LONGEST_SLEEP_S, MIN_LEASE_QUERY_INTERVAL_S, Seats, SeatState
 from polity_cli.roles.run.waiting.wait_limit import WaitLimit
@@ -32,6 +33,8 @@ class HolderQueries:
         self._max_interval_s = max_interval_s
         self._recorded_term = 0
         """The latest term for which `record_use_if_held_permanently` has succeeded."""
+        self._is_known_lock = False
+        """Whether a quorum has shown that the role is not recorded as an election."""
 
     def ask_at_s(self, session: Session, seats: Seats, jitter: float) -> float:
         """Return when to ask a quorum next. A run that does not wait asks once more before it gives up."""
@@ -60,6 +63,12 @@ class HolderQueries:
         seats.note_quorum(session.answer_s)
         return why
 
+    def _check_no_election(self, session: Session, seats: Seats, tenure: Tenure) -> None:
+        """Keep a lock from waiting for an election's role. The winner checks again, so once is enough."""
+        if tenure.may_be_elected and not self._is_known_lock:
+            check_no_election(session, seats.spec, tenure)
+            self._is_known_lock = True
+
     def _seems_transferred_here(self, session: Session, seat: SeatState) -> bool:
         """Return whether the hints show that this node holds an open seat, and no quorum has said so yet."""
         return seat.is_held_by(session.node) and self.asked_s <= seat.open_since_s < inf
@@ -70,6 +79,7 @@ class HolderQueries:
         outcome = session.query(role, deadline=Deadline(self._limit.limited(seats.spec.query_timeout_s)))
         tenure = answered(role, outcome, session.voter_list())
         seats.all[0].note(tenure)
+        self._check_no_election(session, seats, tenure)
         if tenure.holder == session.node:
             # A role without a lease, as after --keep, stays with the node when no run uses it.
             is_in_use = tenure.is_leased or has_runner(
@@ -90,6 +100,7 @@ class HolderQueries:
         )
         for state, seat in zip(seats.all, seating.seats, strict=True):
             state.note(seat.tenure)
+            self._check_no_election(session, seats, seat.tenure)
         self._messages.note_once("others", seating.note_on_others())
         if "quorum" not in self._messages.noted:
             with suppress(NotFounded):

@@ -1,0 +1,132 @@
+"""Implements `polity elect --lease`, in which a role moves when its holder stops asking.
+
+The promise of a lease depends only on `leases.py`. The rules here decide when a holder is replaced. They go
+by its lease instead of Serf, but only if the role is recorded as an election. Otherwise they are those of
+`--take-over`.
+"""
+
+from contextlib import suppress
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import uses as records
+from polity_cli.core.consensus.history import LEASE_OVER
+from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.election import leases
+from polity_cli.core.election.absences import PRESENT
+from polity_cli.core.election.eligibility import only_if_of, run_only_if
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.election.take_over import OBSERVE_EVERY_S, Incumbent, TakeOver, TermEnded, turn_s
+from polity_cli.core.operations import own_voter, uses
+from polity_cli.core.transport.port import ANSWER_S
+from polity_cli.errors import NoQuorum
+from polity_cli.hints import WAIT_LONGER
+from polity_cli.system.clock import Deadline, boottime_s, time
+from polity_cli.system.waits import waiting_for
+
+_STILL_ASKS = "the role moves once its holder has not asked for it for a whole lease"
+
+
+class LeasedElection(TakeOver):
+    """The elections of one command for one of the `seats` of `role`, each with a lease of `lease_s`."""
+
+    def __init__(self, session: Session, role: str, lease_s: int, seats: int = 1) -> None:
+        super().__init__(session)
+        self._role = role
+        self._use = RoleUse(Kind.ELECTION, seats, lease_s=lease_s)
+
+    def may_replace(self, seat: str, tenure: Tenure) -> bool:
+        """Return False if the local ledger shows the holder's lease, which saves most losers a query."""
+        if not leases.seems_leased(self._session, seat, tenure):
+            return True
+        self._living.add(str(tenure.holder))
+        return False
+
+    def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
+        """Like `TakeOver.replace`, but for a holder that has stopped asking."""
+        old = lost.tenure
+        if lost.verdict is not Verdict.LOST or old is None or old.is_paused:
+            return lost
+        target = self._incumbent(request.role, old, deadline)
+        if self.may_replace(target.name, old):
+            if leases.read_lease(self._session, target.name, deadline).left_s:
+                self._living.add(target.holder)
+            elif not self._is_elected(target, deadline):
+                return super().replace(request, lost, deadline)
+            elif self._has_lapsed(target, deadline):
+                return self._replace_in_turn(request, lost, target, deadline)
+        return lost._replace(refusal=_STILL_ASKS)
+
+    def _is_elected(self, target: Incumbent, deadline: Deadline) -> bool:
+        """Return whether the holder has to keep asking. A kept or halted lock does not."""
+        session = self._session
+        if not uses.is_election(session, session.name_of(self._role, deadline=deadline), deadline):
+            return False
+        return not leases.is_term_of_run(session, target.name, target.tenure, deadline)
+
+    def _has_lapsed(self, target: Incumbent, deadline: Deadline) -> bool:
+        if leases.has_lapsed(self._session, target.name, target.tenure, self._use.lease_s, time(), deadline):
+            return True
+        self._living.add(target.holder)
+        return False
+
+    def _replace_in_turn(
+        self, request: ElectionRequest, lost: Outcome, target: Incumbent, deadline: Deadline
+    ) -> Outcome | None:
+        """Wait for this node's turn, so that many candidates do not pre-empt each other's transfers."""
+        session = self._session
+        present = {node.name for node in session.members() if node.status in PRESENT} - {target.holder}
+        spare_s = max(0.0, deadline.left_s() - 2 * ANSWER_S)
+        turn_at_s = boottime_s() + min(turn_s(session.node, present, target.name), spare_s / 2)
+        try:
+            with waiting_for(f"its turn to replace {target.holder}"):
+                while (wait_s := round(turn_at_s - boottime_s(), 3)) > 0:
+                    self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
+                    self._check_news(target, deadline)
+            self._check_term(target, deadline, request.retry)
+        except TermEnded:
+            return None
+        objection = self._objection(target, deadline, request.retry)
+        if not objection and (policy := only_if_of(session, request.role)):
+            run_only_if(session, policy, deadline)
+            objection = self._objection(target, deadline, request.retry)  # the command may have been slow
+        # The holder's own election may have started in the same second as this one.
+        if not self._has_lapsed(target, deadline):
+            return lost._replace(refusal=_STILL_ASKS)
+        if objection:
+            return lost._replace(refusal=f"the role was not taken over, because {objection}")
+        return self._transfer(request, target, LEASE_OVER.format(holder=target.holder), deadline)
+
+    def _confirm(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
+        assert won.tenure is not None
+        with suppress(NoQuorum):  # the work matters more than the record, and the next win tries again
+            self._record_use(seat, won, deadline.within(deadline.left_s() / 2))
+        return leases.renew(self._session, seat, won.tenure, self._use.lease_s, deadline)
+
+    def _record_use(self, seat: str, won: Outcome, deadline: Deadline) -> None:
+        """Record the role as an election, unless it is a job, a service, or a lock that this node holds."""
+        session = self._session
+        assert won.tenure is not None
+        role = session.name_of(self._role, deadline=deadline)
+        if won.verdict is Verdict.HELD:
+            # The ledger may have missed the end of the record, but hardly within a term that it saw leased.
+            is_renewal = leases.seems_leased(session, seat, won.tenure)
+            if is_renewal and records.is_in_force(own_voter.confirmed(session, self._use.name(role))):
+                return
+            if leases.is_term_of_run(session, seat, won.tenure, deadline):
+                return
+        # If the holders of all seats updated the record, different options would change it on every run.
+        use = uses.record_election(session, role, self._use, deadline, updates=seat == role)
+        if use.needs_runs:
+            self.note = (
+                f"{role} is recorded as a {use.kind}, so it moves only if its holder is gone. If it is no "
+                f"longer one, release it and run `polity forget {shell_word(role)}`"
+            )
+
+    def _out_of_time(self, holder: str) -> NoQuorum:
+        return NoQuorum(
+            f"the time ran out before this node could take over from {holder}",
+            hint="try again, or " + WAIT_LONGER,
+        )

@@ -1,0 +1,221 @@
+"""`polity elect --lease` from cron on the simulated network, with the shipped code.
+
+In the random schedules, messages are lost, repeated and delayed, processes stall between their requests, Serf
+is wrong, and an operator recalls and transfers the role. The nodes use different leases, or `--take-over`.
+
+    E17 after a success with a lease, no other node's election with a lease succeeds within that lease, and
+        no `--take-over` succeeds in a later term
+    E18 once the holder stops asking, the role moves to exactly one node, although Serf shows the holder alive
+    E19 a holder that keeps asking keeps the role, also while it waits for the previous holder's lease
+    E20 a live holder stays if the role is not recorded as an election, or if it is a kept lock
+    E21 neither `--take-over` nor an agent replaces a holder whose lease is running
+"""
+
+import random
+import tempfile
+from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import pytest
+
+from polity_cli.core.client.client import Client
+from polity_cli.core.consensus.operation import Verdict
+from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, RoleTaken
+from polity_cli.system.clock import Deadline
+from tests.proofs.checkers.operation import Violation
+from tests.proofs.simulation.runs.process import current
+from tests.proofs.simulation.take_over import CANDIDATES, ProcessPort, TakeOverRace
+from tests.proofs.simulator.cluster import unreliable
+from tests.proofs.simulator.elections import keep_time_of_day, lease_role
+from tests.proofs.simulator.sessions import SessionCluster
+from tests.proofs.simulator.voter_lists import MAJORITY
+from tests.roles.failover.managing import manage
+
+ROLE = "job"
+NODES = "n1", *CANDIDATES
+LEASE_S = 90
+
+
+class Success(NamedTuple):
+    node: str
+    term: int
+    at_s: float
+    lease_s: int
+
+
+class Cron(TakeOverRace):
+    def __init__(self, cluster, rng, patch):
+        super().__init__(cluster, rng)
+        self.successes, self.broken = [], ""
+        self.patch, self.plain_network = patch, Client.dialer.network
+        patch.setattr(Client.dialer, "network", lambda _, serf, agent: ProcessPort(cluster, serf.node))
+
+    def ask(self, lease_s, session):
+        """Run one election, with `--take-over` if `lease_s` is 0."""
+        # BadInput refuses a transfer to a node that the shared view of Serf shows as failed.
+        with suppress(BadInput, NoQuorum, OutcomeUnknown, RoleTaken):
+            outcome = lease_role(session, ROLE, lease_s)
+            if outcome.verdict in (Verdict.WON, Verdict.HELD):
+                self._check(Success(session.node, outcome.tenure.term, self.cluster.now_s, lease_s))
+
+    def _check(self, new):
+        for old in self.successes:
+            is_bound = old.node != new.node and (new.lease_s or new.term > old.term)
+            if is_bound and new.at_s < old.at_s + old.lease_s:
+                self.broken = f"E17: {new} came within the lease of {old}"
+        self.successes.append(new)
+
+    def minute(self, nodes, lease_s=LEASE_S):
+        """Run the cron entry on these nodes, wait for the next minute, and return where it succeeded."""
+        before, next_s = len(self.successes), self.cluster.now_s + 60
+        self.run_together(*((node, self.rng.uniform(0, 1), partial(self.ask, lease_s)) for node in nodes))
+        self.cluster.sleep(next_s - self.cluster.now_s)
+        return [success.node for success in self.successes[before:]]
+
+    def operate(self, action):
+        self.run_together(("n5", 0, action))
+
+    def tenure(self):
+        found = []
+        self.operate(lambda session: found.append(session.tenure_of(ROLE)))
+        return found[0]
+
+
+def _stalling(method, rng):
+    def call(*arguments, **options):
+        current().sleep(rng.choice([0, 0, 0, 0.5, 4]))
+        result = method(*arguments, **options)
+        current().sleep(rng.choice([0, 0, 0, 0, 6]))
+        return result
+
+    return call
+
+
+def anything_happens(cron):
+    cluster, rng = cron.cluster, cron.rng
+
+    def compete(session):
+        session.leases.renew = _stalling(session.leases.renew, rng)
+        session.transfer = _stalling(session.transfer, rng)
+        session.tenure_of = _stalling(session.tenure_of, rng)
+        while cluster.now_s < end_s:
+            cron.ask(rng.choice([0, 3, 3, 8, 20]), session)
+            current().sleep(rng.choice([0.5, 2, 2, 10]))
+
+    def disturb(session):
+        while cluster.now_s < end_s:
+            current().sleep(rng.uniform(1, 12))
+            cluster.status = {rng.choice(NODES): rng.choice(["alive", "failed"])}
+            if rng.random() < 0.5:
+                session.recall(ROLE, released=rng.random() < 0.5)
+            else:
+                session.transfer(ROLE, rng.choice(NODES[:3]), anew=True)
+
+    end_s = cluster.now_s + 90
+    cluster.faults = unreliable(rng.choice([0, 0.1, 0.2]), 0.1, 0.1)
+    cron.run_together(*((node, rng.uniform(0, 2), compete) for node in NODES[:3]), ("n5", 0, disturb))
+
+
+def the_holder_stops_asking(cron):
+    cron.minute(["n1"])
+    kept = [cron.minute(NODES) for _ in range(3)]
+    if kept != [["n1"]] * 3 or cron.tenure().term != 1:
+        raise Violation(f"E19: the elections succeeded on {kept}")
+    moved = [cron.minute(CANDIDATES) for _ in range(3)]
+    if len(moved[1]) != 1 or moved[2] != moved[1]:
+        raise Violation(f"E18: the elections succeeded on {moved}")
+
+
+def the_role_is_transferred(cron):
+    """n2 is late in each minute, so the others always see it without a lease first."""
+    cron.minute(["n1"])
+    cron.operate(lambda session: session.transfer(ROLE, "n2"))
+    cron.run_together(("n2", 0, partial(cron.ask, LEASE_S)))
+    cron.cluster.sleep(20)
+    for _ in range(4):
+        others = ((node, 0, partial(cron.ask, LEASE_S)) for node in NODES if node != "n2")
+        cron.run_together(*others, ("n2", 8, partial(cron.ask, LEASE_S)))
+        cron.cluster.sleep(72 if cron.successes[-1].node == "n1" else 50)
+    if cron.tenure()[:2] != (3, "n2") or cron.successes[-1].node != "n2":
+        raise Violation(f"E19: after a transfer to n2, the role has {cron.tenure()}")
+
+
+def the_holder_wins_again_with_a_shorter_lease(cron):
+    cron.minute(["n1"], lease_s=300)
+    cron.operate(lambda session: session.recall(ROLE))
+    cron.minute(["n1"], lease_s=10)
+    cron.minute(CANDIDATES)
+
+
+def the_new_holder_never_asks(cron):
+    cron.minute(["n1"])
+    cron.cluster.sleep(LEASE_S)
+    cron.operate(lambda session: session.transfer(ROLE, "n2"))
+    others = "n1", "n3", "n4"
+    if early := cron.minute(others) + cron.minute(others):
+        raise Violation(f"E19: {early} replaced n2 before it had held the role for a lease")
+    if len(late := cron.minute(others)) != 1:
+        raise Violation(f"E18: the elections succeeded on {late}")
+
+
+def the_holder_needs_no_lease(cron):
+    """n1 wins a plain election. Later it keeps a lock on a role that is recorded as an election."""
+
+    def keep_lock(session):
+        term = session.transfer(ROLE, "n1", anew=True).tenure.term
+        session.leases.renew(ROLE, term, 10, deadline=Deadline(15))
+
+    cron.run_together(("n1", 0, lambda session: session.elect(ROLE)))
+    taken = [node for _ in range(3) for node in cron.minute(CANDIDATES)]
+    cron.minute(["n1"])
+    cron.run_together(("n1", 0, keep_lock))
+    taken += [node for _ in range(3) for node in cron.minute(CANDIDATES)]
+    if taken:
+        raise Violation(f"E20: the elections succeeded on {taken}")
+
+
+def serf_loses_the_holder(cron):
+    cron.minute(["n1"], lease_s=300)
+    cron.cluster.kill("n1")
+    cron.minute(CANDIDATES, lease_s=0)
+    if cron.tenure().term != 1:
+        raise Violation("E21: --take-over replaced the holder during its lease")
+
+
+def an_agent_fails_over(cron):
+    cluster = cron.cluster
+    cron.run_together(("n1", 0, partial(cron.ask, 40)))
+    cluster.kill("n1")
+    cron.patch.setattr(Client.dialer, "network", cron.plain_network)
+    cluster.done.clear()
+    cluster.caplog = SimpleNamespace(clear=list, messages=[])
+    acted_s = manage(cluster, takeover_delay=0).acted_s
+    if not 40 <= acted_s < 45:
+        raise Violation(f"E21: an agent replaced a holder with a lease of 40 s after {acted_s:.0f} s")
+
+
+SCENARIOS = {
+    anything_happens: range(30),
+    the_holder_stops_asking: range(3),
+    the_role_is_transferred: range(2),
+    the_holder_wins_again_with_a_shorter_lease: range(1),
+    the_new_holder_never_asks: range(2),
+    the_holder_needs_no_lease: range(1),
+    serf_loses_the_holder: range(1),
+    an_agent_fails_over: range(1),
+}
+"""Each scenario with its seeds."""
+
+
+def simulate(scenario, seed):
+    """Run one schedule. Raises Violation."""
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
+        cluster = SessionCluster(5, patch, folder)
+        cluster.bootstrap(5, MAJORITY)
+        keep_time_of_day(cluster, patch)
+        cron = Cron(cluster, random.Random(seed), patch)
+        scenario(cron)
+        if cron.broken:
+            raise Violation(cron.broken)
