@@ -1,5 +1,6 @@
 """How the options of `polity run` are converted to job settings."""
 
+import os
 import signal
 from math import inf
 
@@ -34,6 +35,26 @@ def job_of(monkeypatch):
 )
 def test_failover_is_the_default(job_of, words, takes_over):
     assert job_of(words).takes_over is takes_over
+
+
+@pytest.mark.parametrize(
+    ("user", "words", "is_marked"),
+    [
+        *((1000, f"-- {program} true", True) for program in ("sudo", "/usr/bin/su", "doas")),
+        (1000, "--wait --no-take-over --max 2 -- sudo true", True),
+        (0, "-- sudo true", False),
+        (1000, "-- sh -c sudo", False),
+        *(
+            (1000, f"{o} -- sudo true", False)
+            for o in ("--take-over", "--lease 9", "--service", "--slot-id 1")
+        ),
+        (1000, "--keep-on-failure -- sudo true", False),
+    ],
+)
+def test_only_a_users_plain_lock_around_sudo_forbids_a_take_over(job_of, monkeypatch, user, words, is_marked):
+    monkeypatch.setattr(run_command, "check", lambda *_: None)  # the program need not be installed
+    monkeypatch.setattr(os, "geteuid", lambda: user)
+    assert bool(job_of(words).mark) is is_marked
 
 
 @pytest.mark.parametrize(

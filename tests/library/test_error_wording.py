@@ -28,6 +28,8 @@ FOR_COMMANDS = re.compile(r"(?<![\w-])--[a-z]|polity run|\b(?:the|this|a|its|sam
 
 ONLY_COMMANDS = {
     "core/client/explain.py:recall_command": "part of an operator's command",
+    "core/client/explain.py:manual_release_hint": "the holder of such a lock is always a command",
+    "roles/run/releasing/release.py:after_work": "only a command leaves survivors",
     "core/client/local.py:open_ledger": "for --cached",
     "core/operations/user_reasons.py": "the reasons in a role's log are protocol",
     "core/consensus/history.py:": "the reasons in a role's log are protocol",

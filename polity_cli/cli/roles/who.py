@@ -240,7 +240,7 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
     from polity_cli.monitoring.view.standbys import waiting  # noqa: PLC0415 - as above
 
     with suppress(PolityError):  # the holder is known, and that is the answer
-        if not tenure.is_leased and not has_voting_ledger(session, deadline):
+        if not (tenure.is_leased or tenure.forbids_take_over or has_voting_ledger(session, deadline)):
             return None
         name = session.name_of(role, deadline=deadline)
         view = read_queue_view(session, name, deadline)

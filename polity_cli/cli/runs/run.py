@@ -38,7 +38,7 @@ from polity_cli.cli.runs.options import health_of, health_options
 from polity_cli.core.consensus.slot import check_slot
 from polity_cli.errors import BadInput
 from polity_cli.preload import preload
-from polity_cli.roles.run.process.privileges import renounce
+from polity_cli.roles.run.process.privileges import changes_user, renounce
 from polity_cli.roles.run.process.terminal import reserve_terminal_signals
 from polity_cli.roles.run.slots.attempts import MAX_JOB_RETRIES, check_id_for_attempts
 from polity_cli.roles.run.slots.cron import slot_of
@@ -318,7 +318,8 @@ def run(
 
     If this node loses ROLE or the quorum, CMD and its child processes are stopped before another node starts,
     even if polity itself is killed. Unless polity runs as root, it cannot stop other users' processes, such
-    as those that CMD starts with sudo.
+    as those that CMD starts with sudo. So if CMD begins with sudo, su or doas, a lock fails over only with
+    --take-over or --lease.
 
     The settings `only_if` and `priority` in this node's [roles.ROLE] table apply. The command never takes
     over a role that another node holds through `polity elect`, --keep or --keep-on-failure. It does take over
@@ -428,7 +429,9 @@ def _command(argv: tuple[str, ...], options: Options, process: ProcessOptions) -
             hint="use --leave-running for a server that should keep running, or --linger for background "
             "processes that need time to finish",
         )
-    command = CommandSpec(argv, options.location.args(), process.stop_signal)
+    command = CommandSpec(
+        argv, options.location.args(), process.stop_signal, changes_user=changes_user(argv[0])
+    )
     if process.leave_running:
         return command._replace(leaves_running=True, task_option="--leave-running")
     return command._replace(linger_s=process.linger, task_option="--linger" if is_given else "")

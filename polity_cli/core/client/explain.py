@@ -52,7 +52,9 @@ def error_of(
             assert tenure.holder is not None
             gone = gone_word(tenure, members)
             hint = f"only one node can hold a role; `polity log {shell_word(role)}` shows its history"
-            if gone:
+            if tenure.has_survivors or (gone and tenure.forbids_take_over):
+                hint = manual_release_hint(role, tenure)
+            elif gone:
                 recall = recall_command(role, tenure)
                 hint = f"if {tenure.holder} is permanently down, release the role with `{recall}`"
                 if suggests_take_over:
@@ -152,6 +154,18 @@ def recall_command(role: str, tenure: Tenure) -> str:
     if tenure.is_pinned:  # the request for a disk pin may have replaced a pause, which a recall would lose
         return f"polity unpin {shell_word(role)}"
     return f"polity recall {shell_option('--holder', tenure.holder)} --term {tenure.term} {shell_word(role)}"
+
+
+def manual_release_hint(role: str, tenure: Tenure) -> str:
+    """Return the hint for a lock that `forbids_take_over`, and whose holder no longer renews it."""
+    why = "runs as another user"
+    if tenure.has_survivors:
+        why = "has outlived its `polity run` (see the agent's log there)"
+    return (
+        f"no node takes over, because the command on {tenure.holder} {why}, and may still be running. Once "
+        f"it has stopped, run `{recall_command(role, tenure)}`. To fail over in future, and accept the risk "
+        "of two copies, add --take-over to every command for this role"
+    )
 
 
 def never_held(role: str, known: str = "", *, is_forgotten: bool = False) -> RoleUnfilled:

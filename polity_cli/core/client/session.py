@@ -34,6 +34,7 @@ from polity_cli.core.consensus.slot import NO_SLOT, check_slot
 from polity_cli.core.consensus.tenure import (
     LEASED,
     MAX_NODE_BYTES,
+    NO_TAKE_OVER,
     PINNED,
     Tenure,
     check_name,
@@ -552,7 +553,7 @@ class Session:
         claim = self.voters.rng.id()
         if leased:
             return leased_claim(claim)
-        return self._claim(False) if claim.startswith((LEASED, PINNED)) else claim
+        return self._claim(False) if claim.startswith((LEASED, *NO_TAKE_OVER, PINNED)) else claim
 
     def _node_named(self, name: str) -> str:
         """Return Serf's spelling of a node name, which may have been typed in another form or case."""

@@ -31,6 +31,11 @@ NO_CLAIM = bytes(ID_BYTES)
 """The claim of the vacancy at a horizon (`horizon.py`), which no operation made."""
 LEASED = b"\xa7run"
 """The claim prefix of a tenure that expires with its lease, as for `polity run` without --keep."""
+OTHER_USER = b"\xa7usr"
+"""The claim prefix of a lock whose command runs as a user whose processes polity cannot stop."""
+SURVIVORS = b"\xa7kil"
+"""The claim prefix of a lock that a node keeps because processes of a killed run remain."""
+NO_TAKE_OVER = OTHER_USER, SURVIVORS
 PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
 PINNED_IN_PAUSE = (PINNED + b"p", PINNED + b"P")
@@ -92,6 +97,16 @@ class Tenure(NamedTuple):
         return self.holder is not None and self.claim.startswith(LEASED)
 
     @property
+    def forbids_take_over(self) -> bool:
+        """True for a lock that only its own node or an operator may release, whatever its lease says."""
+        return self.holder is not None and self.claim.startswith(NO_TAKE_OVER)
+
+    @property
+    def has_survivors(self) -> bool:
+        """True for such a lock if its run was killed."""
+        return self.holder is not None and self.claim.startswith(SURVIVORS)
+
+    @property
     def is_pinned(self) -> bool:
         """True for the work lock of a pinned service, and for a role's request for a disk pin."""
         return self.holder is not None and self.claim.startswith(PINNED)
@@ -126,8 +141,8 @@ class Tenure(NamedTuple):
     @property
     def may_be_elected(self) -> bool:
         """True for a node's tenure, unless it has a mark or was transferred from a marked run."""
-        is_from_run = self.is_transferred and self.after[ID_BYTES:].startswith(LEASED)
-        is_marked = self.claim.startswith((LEASED, PINNED, GRANTED))
+        is_from_run = self.is_transferred and self.after[ID_BYTES:].startswith((LEASED, *NO_TAKE_OVER))
+        is_marked = self.claim.startswith((LEASED, *NO_TAKE_OVER, PINNED, GRANTED))
         return not (self.is_vacant or self.is_paused or is_marked or is_from_run)
 
     @property

@@ -128,6 +128,6 @@ def has_lapsed(
 
 def is_term_of_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether a run has this tenure, or has kept it. Raises the errors of a query."""
-    if tenure.is_of_a_run:
+    if tenure.is_of_a_run or tenure.forbids_take_over:
         return True
     return any(lease.term == tenure.term for lease in session.leases.latest(seat, deadline=deadline))

@@ -29,6 +29,7 @@ def propose(
         slot=request.slot,
         leaves_slot_free=request.leaves_slot_free,
         leased=request.leased,
+        mark=request.mark,
         reason=request.reason,
         fills_vacancy=fills_vacancy,
         probe=probe,

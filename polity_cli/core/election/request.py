@@ -25,6 +25,8 @@ class ElectionRequest(NamedTuple):
     """Whether a win leaves the slot unused, until the winner calls `Session.use_slot`."""
     leased: bool = False
     """Whether other nodes may take the role once its lease has expired."""
+    mark: bytes = b""
+    """A prefix for the claim, which overrides `leased`."""
     checks_eligibility: bool = True
     """Whether a drain or `only_if` keeps this node from filling a vacancy.
 

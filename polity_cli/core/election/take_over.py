@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from polity_cli.core.client.explain import gone_word, recall_command
+from polity_cli.core.client.explain import gone_word, manual_release_hint, recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.client.sightings import has_won_within
 from polity_cli.core.consensus.history import HOLDER_GONE
@@ -405,6 +405,8 @@ def _why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline)
     # A pin is a tenure of the work lock, which only managed services have.
     if old.is_pinned or not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
         return "its service is pinned or may still be running; see `polity status`"
+    if old.forbids_take_over:
+        return f"a lock holds it, whose command may still be running; {manual_release_hint(seat, old)}"
     # The tenure shows how it was won, unless a rescue has rewritten it. The role's use may be out of date.
     if old.is_leased or (old.is_rescued and uses.needs_runs(session, role, deadline, trust_ledger=False)):
         return (

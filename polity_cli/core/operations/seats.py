@@ -8,7 +8,7 @@ from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from polity_cli.core.client import queries
-from polity_cli.core.client.explain import gone_word, paused, recall_command
+from polity_cli.core.client.explain import gone_word, manual_release_hint, paused, recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, VACANT, Tenure, check_role
@@ -165,7 +165,9 @@ def all_held(
     _, name, tenure = (stuck or others)[0]
     assert tenure.holder is not None
     hint = ""
-    if stuck:
+    if stuck and tenure.forbids_take_over:
+        hint = refusal or manual_release_hint(name, tenure)
+    elif stuck:
         hint = refusal or f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`"
         if alternative:
             hint += f". {alternative}"

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from polity_cli.core.client.explain import recall_command
+from polity_cli.core.client.explain import manual_release_hint, recall_command
 from polity_cli.core.wire.report import Origin
 from polity_cli.monitoring.status.idle import IdleCause
 from polity_cli.monitoring.status.kinds import ProblemKind
@@ -26,6 +26,8 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
     for seat in facts.seats:
         if halted := _halted_problem(facts, seat):
             yield halted
+        elif seat.tenure.forbids_take_over and (seat.idle or seat.gone or seat.tenure.has_survivors):
+            yield _manual_release_problem(facts.role, seat, level_if_idle)
         elif seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)
         elif seat.gone and not seat.election_fault:
@@ -77,6 +79,15 @@ def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
         hint,
         down_holder=seat.tenure.holder if seat.gone else None,
     )
+
+
+def _manual_release_problem(role: str, seat: SeatFacts, level: Level) -> Problem:
+    hint = manual_release_hint(seat.name, seat.tenure)
+    if seat.gone:
+        text = _describe_holder(seat)
+        return Problem(level, ProblemKind.HOLDER_GONE, role, text, hint, down_holder=seat.tenure.holder)
+    text = f"{_describe_holder(seat)}, but no `polity run` renews its lease"
+    return Problem(level, ProblemKind.IDLE, role, text, hint)
 
 
 def _holder_gone_problem(role: str, seat: SeatFacts) -> Problem:

@@ -106,7 +106,8 @@ class IdleRoles:
         role, tenure = role_tenure
         if tenure.is_vacant or tenure.is_paused:
             return False
-        return role in self._services or tenure.is_of_a_run or _as_log_entry(tenure).is_transfer
+        is_for_run = role in self._services or tenure.is_of_a_run or tenure.forbids_take_over
+        return is_for_run or _as_log_entry(tenure).is_transfer
 
     def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_RoleTenure, IdleCause]:
         """Forget the roles that are no longer idle, and return those that seem newly idle."""
@@ -143,7 +144,8 @@ class IdleRoles:
         own_lease = own_voter.running_lease(session, role)
         if own_lease and own_lease.term == tenure.term:
             return None
-        if not tenure.is_of_a_run and not self._origin(session, role_tenure, deadline).is_from_run:
+        is_for_run = tenure.is_of_a_run or tenure.forbids_take_over
+        if not is_for_run and not self._origin(session, role_tenure, deadline).is_from_run:
             return None
         leases = session.leases.latest(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)
@@ -151,7 +153,8 @@ class IdleRoles:
         if has_had_a_lease:
             # Runs with --keep do not mark their tenure as leased. A service
             # always needs a run, so it is idle once its lease has expired.
-            is_over = lease_is_over(tenure, leases) or (role in self._services and not may_run)
+            needs_lease = role in self._services or tenure.forbids_take_over
+            is_over = lease_is_over(tenure, leases) or (needs_lease and not may_run)
             return IdleCause.LEASE_OVER if is_over else None
         if self._is_run_overdue(session, role_tenure, deadline, may_run=may_run):
             return IdleCause.NO_RUN
@@ -167,7 +170,7 @@ class IdleRoles:
         origin = self._origin(session, role_tenure, deadline)
         if abs(self._now() - origin.at) < _START_S:
             return False
-        if role_tenure.tenure.is_leased:
+        if role_tenure.tenure.is_leased or role_tenure.tenure.forbids_take_over:
             return not may_run
         if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
             return False

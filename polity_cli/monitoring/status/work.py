@@ -121,7 +121,8 @@ class RoleFacts(NamedTuple):
 
     def is_elected(self, seat: SeatFacts) -> bool:
         """Return whether a seat is held without a process: after an election, or as a kept lock."""
-        return self.may_be_elected and seat.is_held and not seat.tenure.is_of_a_run
+        is_for_run = seat.tenure.is_of_a_run or seat.tenure.forbids_take_over
+        return self.may_be_elected and seat.is_held and not is_for_run
 
     @property
     def origin(self) -> str:

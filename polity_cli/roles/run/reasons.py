@@ -17,6 +17,8 @@ TIMED_OUT_CODE = 124
 """The exit code of timeout(1)."""
 NOT_STARTED = "nothing was started"
 KILLED = "polity run was killed"
+SURVIVORS_REMAIN = f"{KILLED}, but some of its processes are still running"
+"""The node has started a term that no lock takes over (`releasing/abandoned_roles.py`)."""
 LEFT_HELD = "left held by an earlier run"
 """The role was found in a run file whose process no longer exists."""
 WHY_LEFT_HELD = (

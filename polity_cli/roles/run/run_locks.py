@@ -96,6 +96,8 @@ class RunRecord(NamedTuple):
     """Whether the command shares its caller's process group, which the kernel does not kill with polity."""
     invocation: RunInvocation | None = None
     """None unless the work is a command."""
+    is_plain_lock: bool = False
+    """Whether survivors of the command must prevent a failover (`RunSpec.is_plain_lock`)."""
 
 
 class RunLock:
@@ -119,6 +121,7 @@ class RunLock:
         self.is_lent = False
         self.is_on_terminal = False
         self.invocation: RunInvocation | None = None
+        self.is_plain_lock = False
         self.earlier_halt: Halt | None = None
         """The halt that this run has found. It stays in force unless a repetition succeeds."""
         self._is_closed = False
@@ -153,6 +156,7 @@ class RunLock:
             halts=self.earlier_halt is not None,
             is_on_terminal=self.is_on_terminal,
             invocation=self.invocation,
+            is_plain_lock=self.is_plain_lock,
         )
 
     def note_free(self, role: str, term: int, cluster_id: bytes) -> None:
@@ -222,6 +226,7 @@ class RunLock:
                 exit_code=int(fields["exit"]) % 256 if "exit" in fields else None,
                 is_on_terminal="tty" in fields,
                 invocation=_invocation_in(fields) if "id" in fields else None,
+                is_plain_lock="plain" in fields,
             )
         return None
 
@@ -258,6 +263,8 @@ class RunLock:
             fields |= {"tick": record.invocation.start_tick, "scope": record.invocation.pid_scope}
             if record.invocation.spares_daemons:
                 fields["left"] = 1
+        if record.is_plain_lock:
+            fields["plain"] = 1
         if record.is_idle:
             fields["idle"] = 1
         if record.exit_code is not None:

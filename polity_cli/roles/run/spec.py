@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.consensus.slot import NO_SLOT
-from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import OTHER_USER, Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.errors import BadInput
 from polity_cli.hints import Hint
@@ -130,6 +130,8 @@ class CommandSpec(NamedTuple):
     """Whether a lock or a job spares daemons (`process/daemons.py`) if the command exits by itself."""
     task_option: str = ""
     """An option that the user gave for background processes, which a service cannot have."""
+    changes_user: bool = False
+    """Whether the command is known to run as a user whose processes polity cannot stop."""
 
 
 class BlockSpec(NamedTuple):
@@ -228,6 +230,21 @@ class RunSpec(NamedTuple):
     @property
     def waits_forever(self) -> bool:
         return self.wait and self.wait_for_s == inf
+
+    @property
+    def is_plain_lock(self) -> bool:
+        """Whether this is a lock command that has not asked for failover, and so not accepted its risks."""
+        asks_for_failover = self.bounds.given_lease_s or (self.takes_over and not self.takes_over_by_default)
+        is_lock_command = self.kind is Kind.LOCK and isinstance(self.work, CommandSpec)
+        return is_lock_command and not (self.keep or asks_for_failover)
+
+    @property
+    def mark(self) -> bytes:
+        """The prefix for the claims of this run, if they need a special one.
+
+        It is part of the election, because a holder cannot tell anyone once it is partitioned.
+        """
+        return OTHER_USER if self.is_plain_lock and self.command.changes_user else b""
 
     @property
     def may_be_service(self) -> bool:

@@ -96,6 +96,7 @@ class Candidacy:
             slot=slot_name(spec.slot),
             leaves_slot_free=True,  # it is marked as used just before the command starts
             leased=not spec.keep,
+            mark=spec.mark,
             checks_eligibility=False,
             notes_holder=False,
         )
@@ -138,6 +139,7 @@ class Candidacy:
             deadline=deadline,
             anew=True,
             leased=not spec.keep,
+            mark=spec.mark,
             reason=noted(spec, spec.reason or RUN_STARTS),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):
@@ -206,6 +208,7 @@ class Candidacy:
             deadline=Deadline(spec.timeout_s),
             anew=True,
             leased=not spec.keep,
+            mark=spec.mark,
             reason=noted(spec, lease_over(held.holder) + (f": {spec.reason}" if spec.reason else "")),
         )
         if outcome.verdict in (Verdict.GUARD, Verdict.VACANT):

@@ -53,6 +53,7 @@ class LocalLock:
                 raise self._lock_busy_error(session, spec)
             self._frontend.show_progress(ANOTHER_RUN + f" of {role} on {session.node}")
             self._frontend.stop.wait(_POLL_S)
+        lock.is_plain_lock = spec.is_plain_lock
         return Locked(spec, lock)
 
     def release(self) -> None:

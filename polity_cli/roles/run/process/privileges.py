@@ -1,4 +1,4 @@
-"""Implements `--no-new-privileges`, which stops a command from starting processes that polity cannot kill.
+"""Recognises a command whose processes polity cannot kill, or prevents them with `--no-new-privileges`.
 
 sudo(8) starts root processes, which only root can kill. They could keep running after the role was lost,
 while another node is already running the command.
@@ -16,6 +16,11 @@ _PR_SET_NO_NEW_PRIVS = 38
 _PR_CAP_AMBIENT = 47
 _PR_CAP_AMBIENT_LOWER = 3
 _CAP_SETUID = 7
+
+
+def changes_user(program: str) -> bool:
+    """Return whether `program` starts its command as a user whose processes this one cannot stop."""
+    return os.geteuid() != 0 and os.path.basename(program) in ("sudo", "su", "doas")
 
 
 def renounce(program: str) -> None:

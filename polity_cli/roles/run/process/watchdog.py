@@ -586,8 +586,8 @@ def _poll_interval_s(waited_s: float, search_s: float) -> float:
 def cannot_kill_message(pids: Iterable[int]) -> str:
     """Return the message about processes of the command that could not be killed."""
     return (
-        f"cannot kill {processes.describe(pids)}. The next holder waits only for --grace plus --kill-grace, "
-        "so the command may end up running on two nodes at once"
+        f"cannot kill {processes.describe(pids)}. If another node acquires the role before they exit, "
+        "the command ends up running on two nodes at once"
     )
 
 

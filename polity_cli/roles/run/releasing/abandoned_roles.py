@@ -1,6 +1,7 @@
 """Releases the roles that killed processes on this node still hold, or may still win.
 
-If the run had `--keep-on-failure`, the node keeps the role instead, and records a halt (`run/halts.py`).
+If the run had `--keep-on-failure`, the node keeps the role instead, and records a halt (`run/halts.py`). It
+also keeps the role while processes of the command remain, and then prevents the failover of a plain lock.
 """
 
 import os
@@ -13,13 +14,13 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.tenure import SURVIVORS, Tenure
 from polity_cli.core.wire.report import Halt
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
 from polity_cli.roles.run.given_roles import was_given
 from polity_cli.roles.run.halts import WHY_ABANDONED
 from polity_cli.roles.run.held_role import check_released
-from polity_cli.roles.run.reasons import LEFT_HELD, ended_with
+from polity_cli.roles.run.reasons import LEFT_HELD, SURVIVORS_REMAIN, ended_with
 from polity_cli.roles.run.releasing.survivors import kill_survivors
 from polity_cli.roles.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
@@ -79,6 +80,8 @@ class AbandonedRoles:
             is_due = monotonic() >= attempts.next_s
             if record is not None and (is_due or record not in earlier):
                 attempts = attempts._replace(survivors=self._stop_survivors(record, attempts.survivors))
+                if attempts.survivors and record.is_plain_lock:
+                    is_due = True  # `_prevent_take_over` must come before the end of the lease
             if is_due:
                 roles.add(role)
                 made = attempts.made + 1
@@ -94,10 +97,10 @@ class AbandonedRoles:
         if survivors and earlier.isdisjoint(survivors):
             logger.warning(
                 "the `polity run` of %s was killed, and these processes may belong to its command: %s. This "
-                "node keeps the role until they exit, but another node can take it over. To stop them, run "
-                "`%s`",
+                "node keeps the role until they exit%s. To stop them, run `%s`",
                 record.role,
                 describe(survivors),
+                "" if record.is_plain_lock else ", but another node can take it over",
                 _kill_command(survivors),
             )
         return frozenset(survivors)
@@ -141,6 +144,8 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
             continue
         if survivors := kill_survivors(record):
             logger.debug("%s: not releasing, because a killed holder has left %s", role, describe(survivors))
+            with suppress(NoQuorum, OutcomeUnknown), session.ignoring_other_clusters():  # retried later
+                _prevent_take_over(session, record, Deadline(QUERY_TIMEOUT_S))
             continue
         try:
             with session.ignoring_other_clusters():
@@ -153,6 +158,27 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
         lock.clear()
         if was_held:
             logger.info("released %s, which was left held by an earlier process on %s", role, session.node)
+
+
+def _prevent_take_over(session: Session, record: RunRecord, deadline: Deadline) -> None:
+    """Replace the term of a killed plain lock with one that no lock takes over. Raises PolityError.
+
+    The run file keeps the earlier term, from which `_is_left_by_run` recognises the new one.
+    """
+    if not (record.is_plain_lock and record.term):
+        return
+    held = session.tenure_of(record.role, deadline=deadline)
+    if held.is_leased and (held.holder, held.term) == (session.node, record.term):
+        session.transfer(
+            record.role,
+            session.node,
+            holder=session.node,
+            term=held.term,
+            deadline=deadline,
+            anew=True,
+            mark=SURVIVORS,
+            reason=SURVIVORS_REMAIN,
+        )
 
 
 def clear(session: Session, lock: RunLock, deadline: Deadline) -> int:
@@ -272,6 +298,7 @@ def _is_left_by_run(session: Session, record: RunRecord, current: Tenure, deadli
     if current.holder != session.node:
         return False
     if record.term:
-        return current.is_rescued_from(record.term)
+        is_kept_for_survivors = current.has_survivors and current.term == record.term + 2
+        return is_kept_for_survivors or current.is_rescued_from(record.term)
     # The record may date from before a boot, and the role may have been moved here since.
     return not was_given(session, record.role, current, deadline)

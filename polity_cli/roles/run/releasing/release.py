@@ -53,6 +53,14 @@ class Releaser:
             held.lock.note_release(held.spec.role, held.tenure.term)
         if ended.may_run_on:
             held.note_survivors()
+            if held.tenure.forbids_take_over and ended.has_lost_quorum:
+                # The partition may end at any moment, and a release would then let the next holder start.
+                self._frontend.report(
+                    f"{held.node} keeps {held.spec.role}, because its command may still be running",
+                    hint="polity releases the role once the command's processes have exited",
+                    is_urgent=True,
+                )
+                return
         if self._keeps_role(ended):
             logger.debug("%s: keeping the role after exit, as requested: %s", held.spec.role, ended.reason)
             if not ended.may_run_on:

@@ -75,7 +75,7 @@ class Call:
                 config=os.devnull,
             ),
         )
-        command = CommandSpec((name,), options.location.args())
+        command = CommandSpec((name,), options.location.args(), changes_user=plan.changes_user)
         spec = RunSpec(plan.role, command, plan.bounds, Slot(plan.slot) if plan.slot else None)
         spec = spec._replace(timeout_s=plan.timeout_s, wait=plan.wait, keep=plan.keep)
         spec = spec._replace(takes_over=plan.takes_over, wait_for_s=plan.wait_for_s, seats=plan.seats)

@@ -93,6 +93,8 @@ class FakeWatchdog:
         self._record("start")
         self._report("started 1")
         ends_s = self._net.now_s + self.plan.seconds
+        if self.plan.is_unkillable:
+            self._net.call_at(ends_s, lambda _: self._record("end"))
         is_asked = self._await({"stop", "end", "orphan", "signal"}, lambda: min(ends_s, self._deadline_s))
         if self._net.now_s < ends_s:
             if not is_asked:
@@ -100,6 +102,11 @@ class FakeWatchdog:
             killed_s = (
                 min(self._net.now_s, self._deadline_s) + self._held.spec.bounds.kill_grace_s / self._rate
             )
+            if self.plan.is_unkillable:
+                self._await(set(), lambda: killed_s)
+                self._report("survivors")
+                self._end()
+                return
             ends_s = min(killed_s, self._net.now_s + self.plan.obeys_s, ends_s)
             self._await(set(), lambda: ends_s)
         self._end()
@@ -107,7 +114,8 @@ class FakeWatchdog:
     def _end(self) -> None:
         if self.is_running:
             self.is_running = False
-            self._record("end")
+            if not self.plan.is_unkillable:
+                self._record("end")
             self._report("ended")
 
     def _report(self, event: str) -> None:

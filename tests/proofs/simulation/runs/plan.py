@@ -55,6 +55,8 @@ class RunPlan(NamedTuple):
 
     With `health`, the checks fail from `sick_after_s` after the start. From `stuck_after_s` on, the runner's
     main thread hangs until it gets TERM, while its other threads go on.
+
+    If it `changes_user`, the command begins with sudo. If it `is_unkillable`, it always takes its `seconds`.
     """
 
     at_s: float
@@ -88,6 +90,8 @@ class RunPlan(NamedTuple):
     stuck_after_s: float = inf
     releases_on_success: bool = False
     takes_over_by_default: bool = False
+    changes_user: bool = False
+    is_unkillable: bool = False
 
     @property
     def is_service(self) -> bool:

@@ -1,13 +1,19 @@
 """A lock without options takes over from a dead holder, and does not wait for a live one."""
 
+import os
+
 import pytest
 
 from polity_cli.core.operations import uses
 from polity_cli.roles.run import lifecycle, takeover
 from polity_cli.roles.run.acquiring import candidacy
-from polity_cli.roles.run.spec import Bounds
+from polity_cli.roles.run.releasing import abandoned_roles
+from polity_cli.roles.run.spec import Bounds, RunSpec
+from polity_cli.roles.run.work import Ended
+from tests.proofs.checkers.operation import Violation
 from tests.proofs.simulation.runs.bugs import plan_of
-from tests.proofs.simulation.runs.plan import Incident, Kind, RunPlan
+from tests.proofs.simulation.runs.plan import BOUNDS, Incident, Kind, RunPlan
+from tests.proofs.simulation.runs.process import current
 from tests.proofs.simulation.runs.schedule import simulate
 
 pytestmark = pytest.mark.slow
@@ -72,3 +78,54 @@ def test_a_lock_leaves_an_elected_role_alone_except_with_an_injected_bug(monkeyp
     assert order_of(*steps) == []
     monkeypatch.setattr(candidacy, "is_held_by_election", lambda *_: False)
     assert order_of(*steps) == ["n0", "n1"]
+
+
+PLAIN = {"bounds": BOUNDS, "wait": True}
+STEP_S = 60
+WAITER = lock(3, "n1", **PLAIN)
+
+
+@pytest.fixture
+def step(monkeypatch):
+    """A lock on n0 whose command polity cannot kill, and which the agent finds for as long as it runs."""
+
+    def survivors(record):
+        is_running = current()._net.now_s < STEP_S + 2 and current().node == "n0" and not record.is_idle
+        return [os.getpid()] if is_running else []
+
+    monkeypatch.setattr(abandoned_roles, "kill_survivors", survivors)
+    return lock(1, "n0", STEP_S, is_unkillable=True, **PLAIN)
+
+
+def looks_of_the_agent(from_s):
+    return [Incident(at_s, "n0", Kind.RELEASE) for at_s in range(from_s, 80, 5)]
+
+
+@pytest.mark.parametrize(
+    ("healed_s", "bug"),
+    [(45, (RunSpec, "mark", b"")), (14, (Ended, "has_lost_quorum", False))],
+    ids=["its term is leased", "it releases after the partition"],
+)
+def test_a_lock_around_sudo_does_not_run_twice_except_with_an_injected_bug(monkeypatch, step, healed_s, bug):
+    partition = Incident(5, "n0", Kind.PART, ("n0",)), Incident(healed_s, "all", Kind.CLEAR)
+    steps = step._replace(changes_user=True), WAITER, *partition, *looks_of_the_agent(50)
+    assert order_of(*steps) == ["n0", "n1"]
+    monkeypatch.setattr(*bug)
+    with pytest.raises(Violation, match="R2"):
+        order_of(*steps)
+
+
+def test_the_survivors_of_a_killed_lock_prevent_a_failover_except_with_an_injected_bug(monkeypatch, step):
+    steps = step, WAITER, Incident(5, "n0", Kind.KILL_BOTH), *looks_of_the_agent(6)
+    assert order_of(*steps) == ["n0", "n1"]
+    monkeypatch.setattr(abandoned_roles, "_prevent_take_over", lambda *_: None)
+    with pytest.raises(Violation, match="R2"):
+        order_of(*steps)
+
+
+def test_a_lock_around_sudo_is_released_after_a_reboot():
+    reboot = Incident(5, "n0", Kind.CRASH), Incident(40, "n0", Kind.RESTART)
+    steps = lock(1, "n0", STEP_S, changes_user=True, **PLAIN), WAITER, *reboot
+    played = simulate(0, plan_of(*steps, *looks_of_the_agent(50))._replace(has_direct_way=True))
+    (started,) = [event.at for event in played.events if (event.kind, event.node) == ("start", "n1")]
+    assert started > 50
