@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from polity_cli import Polity
 from polity_cli.core.config.paths import file_of
+from polity_cli.core.consensus.active_roles import RECENT_ROLES
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.voter.ledger import Ledger, ledger_path
 from polity_cli.devcluster import DevCluster
@@ -38,7 +39,7 @@ SIZES = 100, 10_000, 100_000
 SETUPS = "http", "notify", "watch"
 """Each has the tables of the ones before it. The watcher follows all roles, on one node."""
 QUICK_SIZES = 1000, 10_000
-QUICK_CASES = "status", "drain, undrain", "50 new locks"
+QUICK_CASES = "status", "drain, undrain", "20 new locks"
 _SCRIPT = (
     'export POLITY_CONFIG=$POLITY_STATE_DIR/polity.toml; : >>"$POLITY_CONFIG"; exec "$0" -m polity_cli agent'
 )
@@ -133,7 +134,7 @@ def _watch(polity, *roles):
 _CALLS = {
     "Polity.hold": _hold,
     "Polity.hold of a Cyrillic name": lambda polity, name: _hold(polity, f"счёт-{name}"),
-    "50 new locks": lambda polity, name: [_hold(polity, f"{name}-{number}") for number in range(50)],
+    "20 new locks": lambda polity, name: [_hold(polity, f"{name}-{number}") for number in range(20)],
     "Polity.standby": _stand_by,
     "Polity.run_election, run_recall_election, forget": lambda polity, name: (
         polity.run_election(name).result(),
@@ -198,7 +199,7 @@ def _measure_sizes(bench, title, sizes, setups, patterns, rounds):
 
 
 class _Bench:
-    """A cluster with an elected role, a job, and more and more copies of a sample. All cases run on n1."""
+    """A cluster with an elected role, a job, some locks, and many copies of a sample. Cases run on n1."""
 
     def __init__(self, cluster, history):
         self._nodes = cluster.nodes
@@ -211,7 +212,7 @@ class _Bench:
         self._run(
             "found --expect 3 --min-votes 2 --wait", "elect primary", "run backup --slot-id {number} -- true"
         )
-        self._run(*history.commands)
+        self._run("run recent -- true", *history.commands)
         time.sleep(2)  # the voters note that its lease has ended
 
     def close(self):
@@ -257,6 +258,8 @@ class _Bench:
         if self._has_halts:
             self._repeat_halt(numbers)
         for node in self._nodes:
+            if not self._size:  # otherwise the locks of the cases would make the status grow
+                repeat_role(_ledger_of(node), "recent", range(RECENT_ROLES), "recent-{}".format)
             repeat_role(_ledger_of(node), _SAMPLE, numbers)
             repeat_role(_ledger_of(node), record_of(_SAMPLE), numbers, lambda it: record_of(old_name(it)))
             (node.state_dir / "polity.toml").write_text(self._configuration(node, setup))

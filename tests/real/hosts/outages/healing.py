@@ -59,8 +59,6 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
     named = re.findall(r"\bon (db\d)", problem["hint"])
     for command in _REMEDY.findall(problem["hint"]):
         words = shlex.split(command)
-        if words == ["polity", "job", "run"]:
-            words.append(role)
         verb = "job run" if words[1] == "job" else "hint"
         for node in named or nodes or NODES:
             yield Action(verb, node, tuple(words), role)
