@@ -32,7 +32,7 @@ def for_crashes(facts: RoleFacts, reason: str) -> str:
         # The hint pauses first, because a pin alone would leave a server running between two failures.
         hint += (
             ". To repair its data, if that is the cause, "
-            f"`polity pause {quoted} --force && polity pin --no-start {quoted}` "
+            f"`polity pause --force {quoted} && polity pin --no-start {quoted}` "
             "stops the service and mounts its disk"
         )
     return hint

@@ -49,7 +49,7 @@ def _double_mounts(reports: Mapping[str, NodeReport]) -> Iterator[Problem]:
                     f"active on {work.mounted_beside}"
                 )
                 hint = (
-                    f"once `polity pause {quoted} --force` has succeeded, "
+                    f"once `polity pause --force {quoted}` has succeeded, "
                     "check the file system on one node. Then run "
                     f"`polity clear {quoted}` and `polity resume {quoted}`"
                 )

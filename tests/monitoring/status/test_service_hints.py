@@ -27,7 +27,7 @@ RESUMED = service(held("db1"), held(PAUSED, 100), vacated("resumed", 50), waitin
 def test_the_repair_hint_needs_a_failure_that_data_can_cause(failure, may_be_data):
     work = judged([service(*crashes(3, reason=f"unhealthy: {failure}"))], node(GROUP))
     (problem,) = work.problems
-    assert ("`polity pause web --force && polity pin --no-start web`" in problem.hint) == may_be_data
+    assert ("`polity pause --force web && polity pin --no-start web`" in problem.hint) == may_be_data
 
 
 def test_a_resumed_service_is_started_on_a_node_that_has_it():

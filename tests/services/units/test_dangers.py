@@ -223,4 +223,4 @@ def test_a_double_mount_is_an_error_also_without_a_supervisor(phase):
     work = WorkReport("db", "service", "tie", phase=phase, mounted_beside="db2")
     (problem,) = find_setup_problems({"db1": NodeReport(work=(work,))})
     assert (problem.level, problem.kind, problem.node) == ("error", "double_mount", "db1")
-    assert problem.hint.split("`")[1::2] == ["polity pause db --force", "polity clear db", "polity resume db"]
+    assert problem.hint.split("`")[1::2] == ["polity pause --force db", "polity clear db", "polity resume db"]
