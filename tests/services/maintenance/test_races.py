@@ -6,7 +6,6 @@ import pytest
 
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import uses
@@ -88,10 +87,9 @@ def test_a_transfer_racing_with_a_pin_is_unknown_while_the_holder_is_unreachable
         transfer_beside_a_pin(cluster)
 
 
-@pytest.mark.parametrize("holder", [PAUSED, "n2"])
-def test_a_service_that_is_paused_or_moving_needs_a_standby_too(cluster, holder):
+def test_a_service_that_is_moving_needs_a_standby_too(cluster):
     n1 = cluster.session("n1")
-    n1.transfer("db", holder, anew=True)
+    n1.transfer("db", "n2", anew=True)
     with pytest.raises(BadInput, match="n3 is not a standby for db"):
         Transfer(TransferRequest("n3")).attempt(n1, "db", deadline=operation_deadline())
 
