@@ -110,7 +110,9 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_for(lambda: calls(site, "poll-queue") != before, 210, "a poll from another node")
     wait_until_cron_is_idle()
     after = calls(site, "poll-queue")[len(before) :]
-    assert calls(site, "send-report")[len(reports) :] in ([["db2"]], [["db3"]])
+    later = calls(site, "send-report")[len(reports) :]
+    assert len(later) == 2, "the job ran in the minute in which the poller's lease had not expired, too"
+    assert {name for (name,) in later} <= {"db2", "db3"}
     assert [name for (name,) in after] == db2.do(as_ops("polity who -q poller")).split()
     subjects = set(re.findall(r"Subject: Cron <.+> (.*)", (site.shared / "mail").read_text()))
     assert subjects == {"echo cron can send mail"}, (site.shared / "mail").read_text()
