@@ -3,11 +3,12 @@
 Each function returns its refusal instead of raising it, because a dry run reports it as a warning.
 """
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_line, shell_option, shell_word
+from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.operations.reports import active_nodes, read_reports, remaining_resources
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.wire.fence import Fence
@@ -137,4 +138,4 @@ def _matching_command(command: SupervisorCommand, definition: Definition, work: 
     if theirs.fence != Fence.NONE or definition.fence is not None or any(map(is_mount, theirs.units)):
         options.append(f"--fence={theirs.fence}")
     options += [f"--ip={address}" for address in addresses]
-    return shell_line(["polity", *command._replace(options=options, units=list(theirs.units)).add_args()])
+    return shlex.join(["polity", *command._replace(options=options, units=list(theirs.units)).add_args()])
