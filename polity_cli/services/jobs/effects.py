@@ -46,7 +46,10 @@ def rescheduling(old: JobDefinition | None, new: Schedule, now: datetime) -> Res
     except BadInput:  # this node may have lost the old time zone
         return Rescheduling(now_at)
     old_times = f"  the old schedule {old.schedule} was last due {last}, and would next be due {dropped}"
-    return Rescheduling(now_at, effect, (_EFFECTS[effect], old_times))
+    lines = [_EFFECTS[effect], old_times]
+    if new.next_repeats_latest_of(old.schedule, now):
+        lines.append(f"  if that last run took place, it also counts for {new.shown(new.next(now))}")
+    return Rescheduling(now_at, effect, tuple(lines))
 
 
 def describe_job_on_other_nodes(
@@ -115,6 +118,6 @@ def _describe_other_schedule(
 ) -> Iterator[str]:
     if own.always_fires_with(theirs, now):
         return
-    yield f"the schedule on {', '.join(nodes)} is {theirs}, and the job runs on both schedules"
+    yield f"the schedule on {', '.join(nodes)} is {theirs}, and the job may run on both schedules"
     if extra := own.first_extra_of(theirs, now):
         yield f"  to avoid an extra run, run the same `polity job add` there before {own.shown(extra)}"

@@ -4,9 +4,18 @@ from datetime import datetime, timedelta, tzinfo
 from enum import StrEnum
 from typing import NamedTuple
 
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.schedules import offsets_of
-from polity_cli.roles.run.slots.cron import next_slot, schedule_of, slot_of, time_of, times_of, zone_named
+from polity_cli.roles.run.slots.cron import (
+    is_same_run,
+    next_slot,
+    schedule_of,
+    slot_of,
+    time_of,
+    times_of,
+    zone_named,
+)
 from polity_cli.system.clock import DAY_S
 
 _COMPARED_RUNS = 60
@@ -60,6 +69,13 @@ class Schedule(NamedTuple):
                 return time
         return None
 
+    def next_repeats_latest_of(self, other: "Schedule", now: datetime) -> bool:
+        """Return whether a node would skip the next run, as `other` has just had it in another time zone."""
+        slot = next_slot(self.line, now.astimezone(self.tzinfo))
+        used = slot_of(other.line, now.astimezone(other.tzinfo))
+        use = RoleUse(Kind.JOB, line=other.line, zone=other.zone)
+        return is_same_run(slot, self.line, self.tzinfo, used, use)
+
     def has_times_of(self, other: "Schedule") -> bool:
         return times_of(self.line) == times_of(other.line) and self.zone == other.zone
 
@@ -94,7 +110,7 @@ def effect_of_change(old: Schedule, new: Schedule, now: datetime) -> ScheduleEff
     dropped_run = old.next(now)
     passed_time = new.latest(now)
     first_run = new.next(now)
-    if first_run == dropped_run or last_run == passed_time:
+    if first_run == dropped_run or last_run == passed_time or new.next_repeats_latest_of(old, now):
         return ScheduleEffect.NONE
     shorter, longer = sorted([dropped_run - last_run, first_run - passed_time])
     pause = first_run - last_run

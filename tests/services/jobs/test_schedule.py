@@ -54,3 +54,15 @@ def test_comparing_two_schedules_finds_the_first_time_that_one_of_them_lacks() -
 def test_schedules_match_if_they_have_the_same_times_all_year(one, other, expected):
     winter = datetime(2027, 1, 4, 12, tzinfo=UTC)
     assert Schedule(*one).always_fires_with(Schedule(*other), winter) is expected
+
+
+@pytest.mark.parametrize(
+    ("line", "effect"),
+    [("0 3 * * *", ScheduleEffect.NONE), ("30 3 * * *", ScheduleEffect.EXTRA)],
+)
+def test_a_new_time_zone_causes_no_extra_run_at_the_same_local_time(
+    line: str, effect: ScheduleEffect
+) -> None:
+    after_the_run_in_berlin = datetime(2026, 11, 24, 2, 10, tzinfo=UTC)
+    old, new = Schedule("0 3 * * *", "Europe/Berlin"), Schedule(line, "UTC")
+    assert effect_of_change(old, new, after_the_run_in_berlin) is effect
