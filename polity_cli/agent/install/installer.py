@@ -351,9 +351,9 @@ def _report_vote_and_roles(settings: Settings, report: Report) -> None:
             with closing(open_ledger(settings.state_dir, settings.namespace, node)) as ledger:
                 roles = [role for role in current_roles(ledger) if tenure_in(ledger, role).holder == node]
                 is_voter = is_listed(ledger)
-            if roles:
-                report(f"{node} still holds {', '.join(roles)}, for as long as its Serf agent is alive")
+            if roles:  # a ledger misses changes while its node has no vote or no agent
+                report(f"{node} may still hold {', '.join(roles)}; `polity roles` shows the current holders")
             if is_voter:
                 report(f"{node} is still a voter, and counts as a failed one without its agent")
             if roles or is_voter:
-                report("to pass that on to other nodes, install the agent again, and run `polity leave`")
+                report("to pass that on to other nodes, run `polity leave` now, before Serf restarts")

@@ -4,6 +4,8 @@ import json
 
 import pytest
 
+from polity_cli.agent.install.installer import _report_vote_and_roles
+from polity_cli.core.config.settings import Settings
 from polity_cli.core.operations.active_roles import read_active
 from polity_cli.core.operations.retirement import other_users
 from polity_cli.devcluster import wait_for
@@ -62,6 +64,20 @@ def test_one_command_moves_the_vote_and_the_service_and_waits_for_the_job(nodes,
             assert json.loads(n2.polity(group, "list", "--json").stdout)["silent"] == []
         with session_on(n2) as session:
             assert other_users(session, "web", Deadline(TIMEOUT_S), but="n2").is_retired
+
+
+def test_the_hint_of_uninstall_works_without_an_agent(nodes):
+    n1, n2, *_ = nodes
+    wait_for_voters(n2, "n1 n2 n3 n4")
+    n1.kill_voter()
+    lines = []
+    _report_vote_and_roles(Settings(n1.rpc_addr, None, str(n1.state_dir), "polity", None), lines.append)
+    assert "n1 may still hold report" in lines[0]
+    assert "run `polity leave` now" in lines[-1]
+
+    assert ok(ask(n1, "leave")).data["released"] == ["report"]
+    wait_for_voters(n2, "n2 n3 n4")
+    ok(ask(n2, "elect", "report"))
 
 
 @pytest.mark.release

@@ -163,7 +163,7 @@ def test_uninstall_needs_no_token_and_mentions_what_the_node_keeps(site):
     host.do(as_ops(f"{SHELL} {INSTALL}; {FIRST_ELECTION}; rm ~/.config/polity/*token"))
     output = host.do(as_ops("polity agent --uninstall"))
     assert (crontab(host), agents(host)) == ("", [])
-    assert "db1 still holds primary" in output
+    assert "db1 may still hold primary" in output
     assert "db1 is still a voter" in output
 
 
