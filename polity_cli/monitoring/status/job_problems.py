@@ -190,7 +190,7 @@ def _start_hint(facts: RoleFacts, last_node: str | None) -> str:
     user = (report and report.work.user) or "the owner of the crontab"
     return (
         f"run `polity run --rerun {shell_option('--slot', line)} {shell_word(role) + dashes} COMMAND` "
-        f"{where} as {user}. Copy COMMAND and any other options from the job's entry in `crontab -l` or "
+        f"as {user} {where}. Copy COMMAND and any other options from the job's entry in `crontab -l` or "
         "/etc/cron.d"
     )
 

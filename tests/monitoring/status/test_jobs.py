@@ -135,8 +135,8 @@ RERUN = "`polity run --rerun --slot '0 3 * * *' backup -- COMMAND`"
 @pytest.mark.parametrize(
     ("facts", "report", "parts"),
     [
-        (job(code=1), IN_CRONTAB, ["cron on db2 has mailed any output to ops", f"{RERUN} on db2 as ops"]),
-        (job(slot=YESTERDAY), IN_CRONTAB, [f"{RERUN} on db2 as ops", "`polity forget backup`"]),
+        (job(code=1), IN_CRONTAB, ["cron on db2 has mailed any output to ops", f"{RERUN} as ops on db2"]),
+        (job(slot=YESTERDAY), IN_CRONTAB, [f"{RERUN} as ops on db2", "`polity forget backup`"]),
         (job(SlotOutcome.UNKNOWN), IN_CRONTAB, [RERUN]),
         (
             job(SlotOutcome.RUNNING, slot=YESTERDAY),
@@ -156,4 +156,4 @@ def test_a_hint_has_the_complete_command_and_where_to_run_it(facts, report, part
 
 def test_a_run_whose_node_is_down_is_repeated_on_another():
     work = judged([job(SlotOutcome.CUT_OFF)], node(IN_CRONTAB), silent=["db2"])
-    assert f"{RERUN} on db1 as ops" in work.problems[0].hint
+    assert f"{RERUN} as ops on db1" in work.problems[0].hint
