@@ -46,6 +46,7 @@ def test_an_election_does_not_import_bootstrap_voter_change_or_service_code(node
         "polity_cli.roles.failover.",
         "polity_cli.monitoring.http.",
         "http.",
+        "bisect",
         "statistics",
         "urllib",
         "asyncio",

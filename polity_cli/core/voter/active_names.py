@@ -1,6 +1,5 @@
 """Selects the names for a short list of registers (`consensus/active_roles.py`) from one ledger."""
 
-from bisect import bisect_right
 from collections.abc import Collection, Iterable
 
 from polity_cli.core.consensus import drain_marks, uses, work_locks
@@ -17,6 +16,8 @@ def page(ledger: Ledger, kind: ListKind, after: str, limit: int) -> list[str]:
     and keeps them for the other pages. Every later quorum has a voter that has answered the first page. The
     roles that are held or leased are always selected anew, because the list's invariant depends on them.
     """
+    from bisect import bisect_right  # noqa: PLC0415 - no election needs it
+
     if not after or kind not in ledger.short_lists:
         ledger.short_lists = {**ledger.short_lists, kind: all_of(ledger, kind)}
         current = set()
