@@ -65,8 +65,11 @@ def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
         )
     else:
         remedy = f"there is no standby: {how_to_start(facts, _node_to_start_on(facts, seat))}"
-    retire = "polity service remove" if facts.origin == Origin.TIE else "polity forget"
-    return f"{remedy}. `polity log {quoted}` shows why. To remove the service, use `{retire}`"
+    if facts.origin == Origin.TIE:
+        retire = f"`polity service remove {quoted}` on each of its nodes"
+    else:
+        retire = f"`polity forget {quoted}`"
+    return f"{remedy}. `polity log {quoted}` shows why. To remove the service, run {retire}"
 
 
 def _is_set_up_nowhere(facts: RoleFacts) -> bool:

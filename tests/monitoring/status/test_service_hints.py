@@ -3,6 +3,7 @@
 import pytest
 
 from polity_cli.core.consensus.tenure import PAUSED
+from polity_cli.core.wire.report import Origin
 from tests.monitoring.status.evidence import MANAGED_SERVICE, UP, judged, node
 from tests.monitoring.status.facts import crashes, held, service, vacated
 
@@ -37,9 +38,17 @@ def test_a_resumed_service_is_started_on_a_node_that_has_it():
 
 
 @pytest.mark.parametrize("silent", [[], ["db3"]])
-def test_the_hint_shows_the_forget_command_only_if_all_nodes_have_reported(silent):
+def test_a_service_counts_as_removed_only_if_all_nodes_have_reported(silent):
     (problem,) = judged([RESUMED], node(), node(), silent=silent).problems
-    assert ("`polity forget web`" in problem.hint) == (not silent)
+    assert ("no node reports this service" in problem.hint) == (not silent)
+
+
+@pytest.mark.parametrize(("origin", "command"), [(Origin.TIE, "service remove"), (Origin.RUN, "forget")])
+def test_the_command_that_removes_a_service_has_its_name(origin, command):
+    (problem,) = judged(
+        [RESUMED], node(), node(MANAGED_SERVICE._replace(origin=origin, phase="ended"))
+    ).problems
+    assert f"`polity {command} web`" in problem.hint
 
 
 @pytest.mark.parametrize(("successor", "state"), [("db2", "starting"), (PAUSED, "paused")])
