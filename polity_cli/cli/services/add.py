@@ -354,14 +354,13 @@ def _checked_session(
         timeout_s = invocation.options.timeout
         if not is_optional:
             _await_other_adoptions(session, service, definition, timeout_s)
-        for refusal in (
-            existing_service.mismatch_error(session, service, command),
-            existing_service.unmanaged_copy_error(session, service, command, _say_warning),
-        ):
-            refuse_unless_dry_run(refusal, _say_warning, dry_run=is_optional)
+        mismatch = existing_service.mismatch_error(session, service, command)
+        refuse_unless_dry_run(mismatch, _say_warning, dry_run=is_optional)
         warnings = admission.check_cluster(session, service, definition, invocation.interruption, timeout_s)
         if is_new_default_role:
             role_conflicts.check_default_role(session, definition, Deadline(timeout_s))
+        second_copy = existing_service.unmanaged_copy_error(session, service, command, _say_warning)
+        refuse_unless_dry_run(second_copy, _say_warning, dry_run=is_optional)
         new_dangers.check(session, service, definition, dangers, Deadline(timeout_s))
     except (SerfError, NoQuorum, NotFounded) as error:
         if not is_optional:
