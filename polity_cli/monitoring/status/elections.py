@@ -97,7 +97,7 @@ def _expired_problem(role: str, seat: SeatFacts) -> Problem:
         )
         retire = f"`{recall_command(seat.name, seat.tenure)}`, and then {retire}"
     hint = (
-        "the next election with --lease on an eligible node takes the role, so check the cron entry or "
+        "the next election with a lease on an eligible node takes the role, so check the cron entry or "
         f"timer that runs it. If the role is no longer used, run {retire}"
     )
     down_holder = node if seat.gone else None
