@@ -11,9 +11,9 @@ from math import ceil
 from polity_cli.core.client.local import find_agent
 from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.settings import Settings, namespace_option
+from polity_cli.core.consensus import lease_list
 from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.messages import Fetch
-from polity_cli.core.consensus.places import is_place
 from polity_cli.core.transport.agent_link import NOTICE, AgentLink, ask_and_listen
 from polity_cli.core.transport.agent_lock import why_not_serving
 from polity_cli.core.transport.endpoint import Endpoint, tag_name
@@ -99,7 +99,7 @@ def _check_leases(
     leases = []
     if ledger := own_ledger(settings, node):
         with closing(ledger), suppress(LedgerError):
-            leases = [lease for lease in ledger.running_leases() if not is_place(lease.role)]
+            leases = lease_list.of_work(ledger.running_leases())
     alive = [member for member in members if member.status == MemberStatus.ALIVE]
     linked = {member.name for member in alive if tag_name(settings.namespace) in member.tags} - {*unreached}
     voters = {member.name for member in alive if member.tags.get(settings.namespace) == VOTER_TAG}

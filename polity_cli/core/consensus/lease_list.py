@@ -10,10 +10,12 @@ need not be covered, and are included if there is room.
 """
 
 from collections.abc import Collection, Iterable
+from math import ceil
 
 from polity_cli.core.consensus.messages import RunningLease
 from polity_cli.core.consensus.places import is_place
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, MAX_ROLE_BYTES, VOTER_LIST
+from polity_cli.core.consensus.uses import LEASE_PREFIX
 
 _MAX_LEASES = 500
 """The decoder refuses arrays of more than 512 short entries."""
@@ -28,6 +30,21 @@ def latest(leases: Iterable[RunningLease]) -> tuple[RunningLease, ...]:
     """Return the longest lease of each role's highest term."""
     in_order = sorted(leases, key=lambda lease: (lease.role, lease.term, lease.left_ms))
     return tuple({lease.role: lease for lease in in_order}.values())
+
+
+def of_work(leases: Iterable[RunningLease]) -> list[RunningLease]:
+    """Return the leases under which a command may run, which are all but places and those of elections."""
+    return [lease for lease in leases if not (is_place(lease.role) or lease.role.startswith(LEASE_PREFIX))]
+
+
+def of_elections(leases: Iterable[RunningLease]) -> tuple[RunningLease, ...]:
+    """Return the latest lease of each seat that was elected with one."""
+    return latest(lease for lease in leases if lease.role.startswith(LEASE_PREFIX))
+
+
+def longest_s(leases: Iterable[RunningLease]) -> int:
+    """Return the seconds until all these leases have expired."""
+    return ceil(max((lease.left_ms for lease in leases), default=0) / 1000)
 
 
 def fitting(leases: Iterable[RunningLease], message_bytes: int) -> tuple[RunningLease, ...]:

@@ -15,6 +15,8 @@ from typing import NamedTuple
 from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, Tenure
 
 PREFIX = "polity:use:"
+LEASE_PREFIX = f"{PREFIX} "
+"""Starts the name of an election's lease (`election/leases.py`)."""
 _HASH_LENGTH = 12
 _NO_ZONE = "-"
 

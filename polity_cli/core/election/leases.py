@@ -35,7 +35,7 @@ _HASH_LENGTH = 32
 
 def lease_name(seat: str, kind: str = "lease") -> str:
     """Return the name under which a seat's lease is stored. `seat` is in the voters' spelling."""
-    return f"{uses.PREFIX} {kind} {hashlib.sha256(seat.encode()).hexdigest()[:_HASH_LENGTH]}"
+    return f"{uses.LEASE_PREFIX}{kind} {hashlib.sha256(seat.encode()).hexdigest()[:_HASH_LENGTH]}"
 
 
 def read_lease(session: Session, seat: str, deadline: Deadline, kind: str = "lease") -> Leased:

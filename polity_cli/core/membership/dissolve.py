@@ -135,7 +135,7 @@ def leave(ledger: Ledger, node: str, inventory: Inventory) -> ArchivedFiles:
             f"{manual_page('operations/nodes.md')}. To dissolve this one anyway, first move the rescue "
             "report (a JSON file next to the ledger) away",
         )
-    leased_s = ledger.leased_s()
+    leased_s = ledger.work_leased_s()
     if leased_s:
         raise Unfit(
             f"a job or service may still be running on some node; its lease expires in {leased_s} s at most",

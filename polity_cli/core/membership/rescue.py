@@ -23,20 +23,18 @@ import pwd
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from math import ceil
 from time import gmtime, strftime
 from typing import NamedTuple
 
 from polity_cli.core.client.broadcast import SystemRandomness
+from polity_cli.core.consensus import lease_list, uses
 from polity_cli.core.consensus import rescue as rules
-from polity_cli.core.consensus import uses
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.drain_marks import is_reserved
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.machine import Randomness
-from polity_cli.core.consensus.messages import NO_POLITY, Register
+from polity_cli.core.consensus.messages import NO_POLITY, Register, RunningLease
 from polity_cli.core.consensus.names import composed, forms_of
-from polity_cli.core.consensus.places import is_place
 from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure, check_role
 from polity_cli.core.consensus.term_floor import floor_of
@@ -89,6 +87,8 @@ class Inheritance(NamedTuple):
     floor: int
     registers: Mapping[str, Register]
     leased_s: int
+    elections: tuple[RunningLease, ...]
+    """The leases of elections, which `leased_s` does not cover."""
     knows_leases: bool
     """Whether a voter's ledger was read. Other nodes are not told about leases."""
     sources: tuple[str, ...]
@@ -222,10 +222,14 @@ def carry_out(
                 logs = [ledger.history(job, MAX_TERM, -1), *inherited]
                 transaction.replace_history(job, rules.job_log(logs, registers[job]))
             leased_s = max(inheritance.leased_s, _leased_s(ledger)) if inheritance else None
-            transaction.reset_to(new.me, new.record, dict(new.registers), leased_s=leased_s)
+            inherited_leases = inheritance.elections if inheritance else ()
+            elections = lease_list.of_elections([*ledger.running_leases(), *inherited_leases])
+            transaction.reset_to(
+                new.me, new.record, dict(new.registers), leased_s=leased_s, elections=elections
+            )
             tenures = {role: register.tenure for role, register in new.registers if role != VOTER_LIST}
             after = _read_content(ledger, node)
-            rescued = Rescued(before, after, kept, record, tenures, ledger.leased_s(), inheritance)
+            rescued = Rescued(before, after, kept, record, tenures, ledger.work_leased_s(), inheritance)
             _write(record, _report(rescued, strftime("%Y-%m-%dT%H:%M:%SZ", now)))
         except PolityError:
             # The ledger stays in use and the copy gets out of date, so it must never be restored.
@@ -279,12 +283,9 @@ def _leased_s(ledger: Ledger) -> int:
 
     Later heartbeats need no margin, because a holder continues only if a quorum has accepted them.
     """
-    left_ms = 0
-    for lease in ledger.running_leases():
-        has_ended_here = 0 < lease.term == ledger.last_end(lease.role)
-        if not has_ended_here and not is_place(lease.role):
-            left_ms = max(left_ms, lease.left_ms)
-    return ceil(left_ms / 1000)
+    leases = lease_list.of_work(ledger.running_leases())
+    ended_here = {lease for lease in leases if 0 < lease.term == ledger.last_end(lease.role)}
+    return lease_list.longest_s(set(leases) - ended_here)
 
 
 def archive_before_following(path: str, cluster_id: bytes) -> str | None:

@@ -23,7 +23,7 @@ from collections.abc import Collection
 from contextlib import nullcontext
 from typing import NamedTuple
 
-from polity_cli.core.consensus import places
+from polity_cli.core.consensus import lease_list, places
 from polity_cli.core.consensus.messages import Leased, Renew, RenewMany, RunningLease
 from polity_cli.core.consensus.tenure import VOTER_LIST, Tenure, is_joint_epoch
 from polity_cli.core.voter import bound
@@ -237,19 +237,25 @@ def running(db: LedgerDb, memory: LeaseMemory) -> list[RunningLease]:
 
 
 def longest_s(db: LedgerDb, memory: LeaseMemory) -> int:
-    """Return the seconds until no command may run any more."""
-    leases = running(db, memory)
-    return _seconds(max((lease.left_ms for lease in leases if not places.is_place(lease.role)), default=0))
+    """Return the seconds until all leases have expired."""
+    return lease_list.longest_s(lease for lease in running(db, memory) if not places.is_place(lease.role))
 
 
-def anonymize(db: LedgerDb, left_s: int | None = None) -> None:
-    """Within a transaction, replace all leases by one that says only how long any command may still run."""
+def anonymize(db: LedgerDb, left_s: int | None, elections: Collection[RunningLease]) -> None:
+    """Within a transaction, replace all leases by one that says only how long any command may still run.
+
+    The leases of `elections` stay separate, because they may last for a day and must not delay other roles.
+    They get term 0, so that every term of the new cluster is later.
+    """
     if left_s is None:
         # Heartbeats are accepted until the commit, so only the bound covers them.
-        left_s = max(longest_s(db, LeaseMemory()), _seconds(noted(db)[1]))
+        work_s = lease_list.longest_s(lease_list.of_work(running(db, LeaseMemory())))
+        left_s = max(work_s, _seconds(noted(db)[1]))
     db.execute("DELETE FROM lease")
     values = VOTER_LIST, left_s, _now_ms(), boot_id()
     db.execute("INSERT INTO lease SELECT ?, node, 0, ?, ?, ? FROM self", values)
+    for lease in elections:
+        _save(db, lease._replace(term=0))
 
 
 def age(db: LedgerDb) -> None:

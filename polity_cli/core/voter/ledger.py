@@ -27,7 +27,7 @@ from contextlib import AbstractContextManager, suppress
 from types import TracebackType
 from typing import Self
 
-from polity_cli.core.consensus import horizon
+from polity_cli.core.consensus import horizon, lease_list
 from polity_cli.core.consensus.acceptor import VoterIdentity, on_entering
 from polity_cli.core.consensus.ballot import ZERO, Ballot
 from polity_cli.core.consensus.history import HistoryEntry
@@ -357,6 +357,10 @@ class Ledger:
         """Return the seconds until all leases have expired, ignoring roles that were released since."""
         return leases.longest_s(self._db, self.memory)
 
+    def work_leased_s(self) -> int:
+        """Return the seconds until no command may run any more. The leases of elections do not count."""
+        return lease_list.longest_s(lease_list.of_work(self.running_leases()))
+
     def snapshot(self) -> AbstractContextManager[int]:
         """Give all reads in a `with` block one consistent view, and yield the version of that view."""
         return self._db.snapshot()
@@ -488,13 +492,16 @@ class Transaction:
         registers: Mapping[str, Register],
         *,
         leased_s: int | None = None,
+        elections: Collection[RunningLease] = (),
     ) -> None:
         """Reset the ledger to the voter `identity`, the voter list `record` (if any) and these registers.
 
         The stored serials of other voters are kept, because they do not depend on this voter's identity.
-        The next holder of any role waits for `leased_s`, by default for this ledger's leases.
+        The next holder of any role waits for `leased_s`, by default for the leases of this ledger's commands.
+        Of the leases of elections, only `elections` remain.
         """
-        leases.anonymize(self._db, leased_s)  # first, since only the registers show which roles were released
+        # This comes first, since only the registers show which roles were released.
+        leases.anonymize(self._db, leased_s, elections)
         self._db.execute("DELETE FROM register")
         self._db.execute("DELETE FROM page")
         self._db.execute("DELETE FROM past")

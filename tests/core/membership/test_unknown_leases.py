@@ -1,4 +1,4 @@
-"""What a rescue assumes about unknown leases.
+"""What a rescue assumes about unknown leases, and what it does with those of elections.
 
 `tests/proofs/simulation/rescues.py` has the waiting processes.
 """
@@ -9,11 +9,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.term_floor import cluster_id_with
 from polity_cli.core.operations.rescue_wait import RescueWatch
-from polity_cli.errors import NoQuorum, NotFit
+from polity_cli.errors import LostElection, NoQuorum, NotFit
 from polity_cli.roles.run.spec import Bounds
 from tests.proofs.simulation.rescues import simulate
+from tests.proofs.simulator.elections import lease_role
 
 FIRST = b"original"
 RESCUED = cluster_id_with(10**6, FIRST)
@@ -28,6 +30,27 @@ def test_a_rescue_assumes_the_default_lease_only_if_no_voter_survives(lost, leas
         assert (group.rescuers, group.ledger("n4").leased_s()) == (["n4"], lease_s)
 
     simulate(rescue_on_a_spare, seed=0)
+
+
+@pytest.mark.parametrize("rescuer", ["n1", "n4"], ids=["from its own ledger", "from another survivor"])
+def test_the_lease_of_an_election_outlasts_a_rescue_and_delays_no_other_role(rescuer):
+    def elect_after_the_rescue(session):
+        assert lease_role(session, "own", 3600).verdict is Verdict.HELD
+        assert lease_role(session, "new", 3600).verdict is Verdict.WON
+        session.recall("poller")
+        with pytest.raises(LostElection, match="the lease of n2 runs"):
+            lease_role(session, "poller", 90)
+
+    def scenario(group):
+        group.do("n2", lambda session: lease_role(session, "poller", 3600))
+        group.do(rescuer, lambda session: lease_role(session, "own", 3600))
+        group.kill("n2", "n3")
+        group.do(rescuer, group.rescue)
+        group.let_agents_check(2)
+        assert [group.ledger(node).lease("any").older_s for node in ("n1", "n4")] == [0, 0]
+        group.do(rescuer, elect_after_the_rescue)
+
+    simulate(scenario, seed=0)
 
 
 @pytest.mark.parametrize(

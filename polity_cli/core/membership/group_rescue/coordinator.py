@@ -2,17 +2,16 @@
 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from math import ceil
 
 from polity_cli.core.client.sightings import STILL_HEARD
 from polity_cli.core.config.duration import DEFAULT_LEASE_S
 from polity_cli.core.consensus import group_rescue as rules
+from polity_cli.core.consensus import lease_list
 from polity_cli.core.consensus import rescue as ledger_rules
 from polity_cli.core.consensus.group_rescue import AnnouncedRescue, Census
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.machine import Randomness
 from polity_cli.core.consensus.messages import Register, RunningLease
-from polity_cli.core.consensus.places import is_place
 from polity_cli.core.consensus.rollback import rollback_problem
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.core.consensus.voter_list import VoterList
@@ -148,8 +147,9 @@ class RescueCoordinator:
         self._check_unchanged(census, participants)
         extracts = self._read_ledgers(census)
         registers = ledger_rules.merged(each.registers for each in extracts.values())
-        leases = [lease for each in extracts.values() for lease in each.leases if not is_place(lease.role)]
-        _check_work_is_known(census, registers, leases)
+        leases = [lease for each in extracts.values() for lease in each.leases]
+        work_leases = lease_list.of_work(leases)
+        _check_work_is_known(census, registers, work_leases)
         self._check_serf_knows_losses(census, registers)
         logs = self._surveyor.logs(census, ledger_rules.jobs_in(registers), Deadline(_LOGS_S))
 
@@ -161,13 +161,14 @@ class RescueCoordinator:
 
         others = sorted((node, each) for node, each in census.survivors.items() if node != self._node)
         knows_leases = any(old.node_of(census.survivors[node].voter) == node for node in extracts)
-        known_s = ceil(max((lease.left_ms for lease in leases), default=0) / 1000)
+        known_s = lease_list.longest_s(work_leases)
         inheritance = Inheritance(
             polity=cluster_id,
             old=old,
             floor=floor,
             registers=registers,
             leased_s=known_s if knows_leases else max(known_s, DEFAULT_LEASE_S),
+            elections=lease_list.of_elections(leases),
             knows_leases=knows_leases,
             sources=tuple(sorted(extracts)),
             left_out=tuple(sorted(census.silent | (census.survivors.keys() - set(participants)))),
