@@ -100,8 +100,8 @@ def _check_nodes(states: Mapping[str, KeyringState], down: list[str], allows_unv
         (
             [node for node, state in unverified.items() if not state.is_known],
             "polity cannot check whether these nodes would save it",
-            "a node can be checked only if its `polity agent` is up to date and runs as root or as the "
-            "user of Serf. If you are sure that Serf has a keyring_file and an RPC token there, add "
+            "a node can be checked only while its `polity agent` is running, in this version, as root or as "
+            "the user of Serf. If you are sure that Serf has a keyring_file and an RPC token there, add "
             "--allow-unverified",
         ),
     ]

@@ -91,8 +91,10 @@ def test_open_and_unchecked_nodes_need_their_own_option(start):
     n1, _, n3 = start(3, [old := new_key()], token=None)
     ok(ask(n1, "found"))
     n3.kill_voter()
-    said = refusal(n1, "--force")
+    answer = ask(n1, "rotate-key", "--force").data
+    said = answer["error"]
     assert ("no RPC token: n1, n2;" in said, said.endswith("would save it: n3")) == (True, True), said
+    assert "while its `polity agent` is running" in answer["hint"]
     assert list(keys_of(n1)) == [old]
     ok(ask(n1, "rotate-key", "--allow-unverified"))
     assert old not in keys_of(n3)

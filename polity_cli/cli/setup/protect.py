@@ -169,8 +169,8 @@ def _check_quorum(machine: LocalMachine, *, drains: bool, only_warns: bool) -> N
     if only_warns or (may_continue and not drains):
         terminal.say(terminal.printable(f"polity: {text}"))
         return
-    hint = "bring that voter back or undrain it" if causes else "add more voters"
-    hint += ", and run this command again"
+    repair = "bring that voter back, undrain it, or run `polity voters remove NODE` if it is permanently down"
+    hint = f"{repair if causes else 'add more voters'}. Then run this command again"
     if may_continue:
         hint += ". To accept that instead, run `polity protect --no-drain`"
     raise StillWorking(f"this node is not protected yet: {text}", hint=hint)

@@ -118,6 +118,7 @@ def test_protect_keeps_the_quorum_and_names_what_it_breaks(site_of):
     for command in ("polity protect", "polity protect --no-drain"):
         said = refusal(db1, command, 3)
         assert ("while db3 does not answer" in said, "--no-drain" in said) == (True, False), said
+        assert "`polity voters remove NODE`" in said
     assert (db1.read("/etc/polity/rpc-token"), drained(db2)) == ("", [])
 
     db3.do("systemctl start serf polity")
