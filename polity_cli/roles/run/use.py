@@ -24,14 +24,14 @@ class RecordedAsElection(BadInput):
 
 
 def recorded_as_election(role: str) -> RecordedAsElection:
-    word = shell_word(role)
+    quoted = shell_word(role)
     return RecordedAsElection(
         f"{role} is recorded as an election with a lease, so it cannot be a lock; nothing was started",
         hint=Hint(
-            f"to run a command only on the leader, use `polity who --self --quiet {word} && COMMAND`",
+            f"to run a command only on the leader, use `polity who --self --quiet {quoted} && COMMAND`",
             for_library=f"to run code only on the leader, check `polity.query_role({role!r}) == polity.node`",
         )
-        + f". To end the election, run `polity resign {word}` on its holder, or `polity forget {word}` "
+        + f". To end the election, run `polity resign {quoted}` on its holder, or `polity forget {quoted}` "
         "if it is vacant",
     )
 
