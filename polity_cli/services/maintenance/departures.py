@@ -64,7 +64,8 @@ class LeavingCommands:
             return None
         role, term = min(lingering)
         self.pending[role] = ReleasedRole(term)
-        return self._still_moving_obstacle(role)
+        # A lease outlasts a command that was recalled, so that command may have exited long ago.
+        return Obstacle(f"checking that {role} has stopped on {self._node}", hint=WAIT_LONGER)
 
     def _find_stopping_commands(self, session: Session, tenures: Mapping[str, Tenure]) -> None:
         """Find commands that lost their roles before this drain saw them, as after an earlier drain."""
