@@ -416,8 +416,8 @@ class Polity:
 
         Returns:
             A future for the tenure. It raises `LostElection` if another node holds the role or its lease,
-            `SlotTaken` if the slot has been used, and `NotFit` if this node is drained or the role's
-            `only_if` fails. `RoleTaken` catches all of these.
+            `Busy` if a lock or a job on this node does, `SlotTaken` if the slot has been used, and `NotFit`
+            if this node is drained or the role's `only_if` fails. `RoleTaken` catches all of these.
         """
         lease = 0 if lease_s is None else Bounds.of(lease_s, None, None, None).lease_s
         if timeout_s is None:

@@ -21,8 +21,8 @@ from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.holder import UNCONFIRMED
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.roles.run.slots.runs import slot_paused_error
-from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.roles.run.use import belongs_to_runs, recorded_as_election, use_of
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
+from polity_cli.roles.run.use import belongs_to_runs, record_use, recorded_as_election, use_of
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
@@ -157,8 +157,9 @@ class FakeRun:
         spec, session, blocks = self._spec, self._session, self._blocks
         names = [seat_name(self.role, number) for number in range(1, spec.seats + 1)]
         seats = [Seat(number, name, session.tenure_of(name)) for number, name in enumerate(names, 1)]
-        # Elections record their use in the registers, and blocks only in `blocks.uses`.
-        if spec.kind is Kind.LOCK and self.role in uses_in(blocks.voters.tenures):
+        # Only the uses that an election reads are in the registers. The others are in `blocks.uses`.
+        elected = uses_in(blocks.voters.tenures).get(self.role)
+        if spec.kind is Kind.LOCK and elected and elected.kind is Kind.ELECTION:
             raise recorded_as_election(self.role)
         if seats[0].tenure.has_had(slot_name(spec.slot)):
             raise slot_taken(self.role, seats[0].tenure)
@@ -185,6 +186,8 @@ class FakeRun:
                 blocks.working.append(self)
                 if use := use_of(spec):
                     blocks.uses[self.role] = use
+                if spec.is_service:
+                    record_use(session, self.role, spec, self.held.tenure, QUERY_TIMEOUT_S)
                 return
         if spec.seats > 1:
             raise all_held(session, Seating(self.role, seats))

@@ -54,6 +54,16 @@ def test_a_lock_refuses_the_role_of_its_elected_node(nodes, options):
     n1.forget(role).result()
 
 
+def test_an_election_refuses_the_lock_of_its_node_but_not_its_service(nodes):
+    n1 = nodes.connect()
+    with n1.hold("own-lock"), pytest.raises(lib.Busy, match="for a lock or a job"):
+        n1.run_election("own-lock").result()
+    with n1.hold("own-service", service=True) as held:
+        assert n1.run_election("own-service").result().term == held.term
+    for role in "own-lock", "own-service":
+        n1.forget(role).result()
+
+
 def test_only_resume_ends_a_pause(nodes):
     n1 = nodes.connect()
     n1.run_election("paused").result()

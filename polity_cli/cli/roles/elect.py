@@ -35,6 +35,7 @@ from polity_cli.core.operations.seats import check_seats, note_on_quorum
 from polity_cli.core.operations.starting_agents import StartingAgents
 from polity_cli.errors import (
     BadInput,
+    Busy,
     FoundingRefused,
     LostElection,
     NoQuorum,
@@ -101,10 +102,10 @@ def elect(
 ) -> int:
     """Try to make this node the holder of ROLE, until it resigns or is replaced.
 
-    Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node does.
-    The printed term never decreases, so it works as a fencing token. The first election bootstraps a new
-    cluster, and waits until --timeout for agents that are still starting. With --max, this node requests one
-    of N seats, unless it already holds one.
+    Exits with 0 if this node holds ROLE now, even if it held ROLE before, and with 3 if another node or a
+    running lock or job does. The printed term never decreases, so it works as a fencing token. The first
+    election bootstraps a new cluster, and waits until --timeout for agents that are still starting. With
+    --max, this node requests one of N seats, unless it already holds one.
 
     A node that is drained, or whose `only_if` command in [roles.ROLE] fails, wins no new term and exits with
     3. --quiet still reports a failed `only_if`, and a loss to a holder that is gone and does not answer.
@@ -141,7 +142,7 @@ def elect(
             answer = _answer(invocation.session, decision, choice)
             if failover is not None and failover.note:
                 answer = answer._replace(note=failover.note)
-        except RoleTaken as error:  # a drain, `only_if`, or an earlier holder's lease
+        except RoleTaken as error:  # a drain, `only_if`, a local lock, or an earlier holder's lease
             answer = failure("elect", error)
         if not quiet:
             return invocation.report(answer)
@@ -167,9 +168,9 @@ def _is_routine_loss(
 ) -> bool:
     """Return whether --quiet hides this error. cron sends a mail for any output.
 
-    After a failed `only_if` or a loss to a holder that is gone, the job may be running nowhere.
+    After a failed `only_if`, or a loss to its own lock or to a holder that is gone, the job may run nowhere.
     """
-    if not isinstance(error, RoleTaken) or isinstance(error, NotEligible):
+    if not isinstance(error, RoleTaken) or isinstance(error, NotEligible | Busy):
         return False
     if not isinstance(error, LostElection) or not error.is_gone:
         return True

@@ -17,7 +17,7 @@ from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.drains import drained, is_drained, seems_drained
 from polity_cli.core.operations.gate import leave_gate
 from polity_cli.core.operations.seats import split_seat
-from polity_cli.errors import NoQuorum, NotFit, RoleTaken
+from polity_cli.errors import Busy, NoQuorum, NotFit, RoleTaken
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline
 
@@ -74,6 +74,26 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
         # The command may have taken seconds, so read both again.
         pending_check = None
         expects_vacancy = True
+
+
+def check_no_own_run(
+    session: Session, request: ElectionRequest, outcome: Outcome, deadline: Deadline
+) -> None:
+    """Raise Busy if this node holds the role only for a lock or a job, which releases it when it ends."""
+    held = outcome.tenure
+    if not request.checks_eligibility or outcome.verdict is not Verdict.HELD or held is None:
+        return
+    if not (held.is_leased or held.forbids_take_over):
+        return
+    from polity_cli.core.operations import uses  # noqa: PLC0415 - most elections meet no run
+
+    role = session.name_of(split_seat(request.role)[0], deadline=deadline)
+    if not uses.is_service(session, role, deadline):
+        raise Busy(
+            f"{session.node} holds {request.role} for a lock or a job (term {held.term}), which releases it "
+            "when it ends, so it was not elected",
+            hint="give the election and the lock or job different role names",
+        )
 
 
 def _read_drain_mark(session: Session, request: ElectionRequest, deadline: Deadline) -> Outcome:

@@ -28,9 +28,9 @@ class ElectionRequest(NamedTuple):
     mark: bytes = b""
     """A prefix for the claim, which overrides `leased`."""
     checks_eligibility: bool = True
-    """Whether a drain or `only_if` keeps this node from filling a vacancy.
+    """Whether a drain or `only_if` keeps this node from a vacancy, and its own lock or job from a success.
 
-    `polity run` makes both checks itself, because it repeats them while it waits (`roles/run/lifecycle.py`).
+    `polity run` makes these checks itself, because it repeats them while it waits (`roles/run/lifecycle.py`).
     """
     notes_holder: bool = True
     """Whether the error for a loss says why and since when the other node holds the role."""

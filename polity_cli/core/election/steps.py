@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.election.eligibility import check_eligibility
+from polity_cli.core.election.eligibility import check_eligibility, check_no_own_run
 from polity_cli.core.election.proposals import propose
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.operations.drains import check_unreserved
@@ -31,9 +31,9 @@ def run_election(
 ) -> ElectionResult:
     """Try to make this node the holder of a role. With `take_over`, also replace its holder if need be.
 
-    Raises Drained and NotEligible if this node may not have the role, FoundingRefused if a cluster cannot be
-    bootstrapped, RoleTaken if it has won but an earlier holder's lease still runs, and the errors of any
-    operation of a session. After a bootstrap, `session.bootstrapped` is set.
+    Raises Drained, NotEligible and Busy if this node may not have the role, FoundingRefused if a cluster
+    cannot be bootstrapped, RoleTaken if it has won but an earlier holder's lease still runs, and the errors
+    of any operation of a session. After a bootstrap, `session.bootstrapped` is set.
     """
     check_unreserved(request.role)
 
@@ -49,6 +49,7 @@ def run_election(
 
     # 4. Ask the voters to accept this node. Of several candidates, at most one gets a quorum.
     outcome = eligibility.outcome or propose(session, request, deadline, eligibility.probe)
+    check_no_own_run(session, request, outcome, deadline)
 
     if take_over is not None:
         # 5. If the role was lost to a node that is gone or has stopped asking, take it over. If that term has

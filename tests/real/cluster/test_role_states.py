@@ -4,6 +4,7 @@ import re
 from contextlib import ExitStack, contextmanager
 from itertools import count
 
+import click
 import pytest
 from click.testing import CliRunner
 
@@ -24,8 +25,9 @@ who                     0=/0=    0=/0=    0=/0=    0=/0=    4=/4=    0=/0=    0=
 log                     0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
 slots                   4=/4=    4=/4=    4=/4=    4=/4=    0=/0=    0=/0=    4=/4=    0=/0=    4=/4=
 clear                   0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
-elect                   0=/3=    0=/3=    0=/3=    0=/3=    0h/0o    0=/3=    0=/3=    3=/3=    0=/3=
-elect --take-over       0=/3=    0=/3=    0=/3=    0=/3=    0h/0o    0=/3=    0=/3=    3=/3=    0=/3=
+elect                   0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
+elect --take-over       0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
+elect --lease           0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
 resign                  0-/3=    0-/3=    0-/3=    0-/3=    4=/4=    0-/3=    0-/3=    3=/3=    3=/3=
 recall                  0-/0-    0-/0-    0-/0-    0-/0-    4=/4=    0-/0-    0-/0-    3=/3=    3=/3=
 transfer                0o/0o    0o/0o    0o/0o    2=/2=    4=/4=    2=/2=    2=/2=    3=/3=    3=/3=
@@ -40,6 +42,8 @@ pause --force           0P/0P    0P/0P    0P/0P    0P/0P    0P/0P    0P/0P    0P
 resume                  0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0-/0-    0=/0=
 pin                     2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    3=/3=
 unpin                   2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    3u/3u
+service unblock --yes   0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
+rebalance               0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
 forget                  3=/3=    3=/3=    3=/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
 drain                   3=/3=    3=/3=    3=/3=    3=/3=    0=/0=    3=/3=    3=/3=    0=/0=    3=/3=
 drain --force           0-/0-    0-/0-    0-/0-    0-/0-    0=/0=    0-/0-    0-/0-    0=/0=    3=/3=
@@ -54,6 +58,8 @@ STATES, *_ROWS = (re.split(" {2,}", line.strip()) for line in TABLE.strip().spli
 CELLS = {command: dict(zip(STATES, cells, strict=True)) for command, *cells in _ROWS}
 
 ARGUMENTS = {
+    "elect --lease": "60 ROLE",
+    "rebalance": "",
     "transfer": "ROLE --to n2",
     "transfer --force": "ROLE --to n2",
     "run": "ROLE true",
@@ -89,8 +95,18 @@ MENTIONS = {
 }
 """The words with which a command's help announces that it ends a state."""
 
+NOT_IN_TABLE = {
+    "watch",
+    *(f"job {name}" for name in ("add", "logs", "remove", "run", "supervise")),
+    *(f"service {name}" for name in ("accept-loss", "reload")),
+}
+"""`watch` never exits, and the others act on the systemd units of their machine."""
+
+ALWAYS_TESTED = "elected", "lock", "service", "paused"
+"""Each state takes about half a minute, so only a release tests the others."""
+
 WORKING = {"lock": (), "job": ("--slot-id", "1"), "service": ("--service",), "pinned": ("--service",)}
-_CHANGE_OTHER_REGISTERS = "run --slot-id", "run --service"
+_CHANGE_OTHER_REGISTERS = "elect --lease", "run --slot-id", "run --service"
 _numbers = count()
 
 
@@ -176,7 +192,10 @@ def results(nodes, session, state):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("state", STATES)
+@pytest.mark.parametrize(
+    "state",
+    [state if state in ALWAYS_TESTED else pytest.param(state, marks=pytest.mark.release) for state in STATES],
+)
 def test_each_command_has_its_status_and_leaves_its_holder(nodes, state):
     with session_on(nodes["n3"]) as session:
         assert dict(results(nodes, session, state)) == {command: row[state] for command, row in CELLS.items()}
@@ -191,3 +210,17 @@ def test_no_command_ends_a_state_that_its_help_does_not_mention(command):
     for state, cell in CELLS[command].items():
         if state != "idle" and cell.count("=") < 2:
             assert MENTIONS[name][state] in page
+
+
+def commands_on_a_role(group, prefix=""):
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if isinstance(command, click.Group):
+            yield from commands_on_a_role(command, f"{name} ")
+        elif any(isinstance(it, click.Argument) and it.name in ("role", "roles") for it in command.params):
+            yield prefix + name
+
+
+def test_the_table_has_every_command_on_a_role():
+    assert set(commands_on_a_role(cli)) - {command.split(" --")[0] for command in CELLS} == NOT_IN_TABLE

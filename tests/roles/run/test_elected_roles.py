@@ -6,8 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.election.steps import run_election
 from polity_cli.core.operations import uses
-from polity_cli.errors import BadInput, LostElection
+from polity_cli.errors import BadInput, Busy, LostElection
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.lifecycle import Run
 from polity_cli.roles.run.spec import BlockSpec, CommandSpec, RunSpec, Slot
@@ -138,3 +140,17 @@ def test_a_role_that_is_held_for_runs_is_used(cluster, history, spec):
 def test_a_service_or_a_kept_command_may_use_an_elected_role(cluster, option):
     after(cluster, elected)
     assert acquire(cluster, LOCK._replace(**{option: True})).tenure.term == 3
+
+
+@pytest.mark.parametrize("spec", [LOCK, JOB], ids=["lock", "job"])
+def test_a_node_is_not_elected_through_its_own_lock_or_job(cluster, spec):
+    held = acquire(cluster, spec).tenure
+    with pytest.raises(Busy, match="n1 holds job for a lock or a job"):
+        run_election(cluster.session("n1"), ElectionRequest("job"), Deadline(5))
+    assert cluster.session("n3").tenure_of("job") == held
+
+
+@pytest.mark.parametrize("option", ["keep", "is_service"])
+def test_an_election_succeeds_beside_a_service_or_a_kept_command(cluster, option):
+    acquire(cluster, LOCK._replace(**{option: True}))
+    assert run_election(cluster.session("n1"), ElectionRequest("job"), Deadline(5)).error is None
