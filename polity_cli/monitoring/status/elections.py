@@ -34,10 +34,8 @@ class ElectedRoles:
         silent = silent & session.agent_nodes() if silent and view.reports else set()
         with suppress(NoQuorum):
             for facts, seat in checked:
-                fault = None
-                if _has_lapsed(session, facts, seat, now_s, deadline):
-                    fault = ProblemKind.LEASE_EXPIRED
-                elif seat.tenure.holder in silent:
+                fault = _lease_fault(session, facts, seat, now_s, deadline)
+                if not fault and seat.tenure.holder in silent:
                     fault = ProblemKind.HOLDER_SILENT
                 if (
                     fault
@@ -63,12 +61,18 @@ def _seats_to_check(facts: RoleFacts) -> list[SeatFacts]:
     return [seat for seat in facts.seats if facts.is_elected(seat)]
 
 
-def _has_lapsed(
+def _lease_fault(
     session: Session, facts: RoleFacts, seat: SeatFacts, now_s: float, deadline: Deadline
-) -> bool:
+) -> ProblemKind | None:
     if facts.use is None or leases.seems_leased(session, seat.name, seat.tenure):
-        return False
-    return leases.has_lapsed(session, seat.name, seat.tenure, facts.use.lease_s, now_s, deadline)
+        return None
+    lease = leases.read_lease(session, seat.name, deadline)
+    if lease.left_s:
+        # After a recall or a transfer, it is normal for the new holder to wait for one lease.
+        is_waiting = seat.is_held and lease.node != seat.tenure.holder
+        return ProblemKind.LONG_LEASE if is_waiting and lease.left_s > 2 * facts.use.lease_s else None
+    has_lapsed = leases.has_lapsed(session, seat.name, seat.tenure, facts.use.lease_s, now_s, deadline)
+    return ProblemKind.LEASE_EXPIRED if has_lapsed else None
 
 
 def election_problems(facts: RoleFacts) -> Iterator[Problem]:
@@ -76,6 +80,8 @@ def election_problems(facts: RoleFacts) -> Iterator[Problem]:
     for seat in facts.seats:
         if seat.election_fault is ProblemKind.LEASE_EXPIRED:
             yield _expired_problem(facts.role, seat)
+        elif seat.election_fault is ProblemKind.LONG_LEASE:
+            yield _long_lease_problem(facts.role, seat)
         elif seat.election_fault is ProblemKind.HOLDER_SILENT:
             node = seat.tenure.holder
             text = f"{node} holds {seat.name} (term {seat.tenure.term}), but its polity agent does not answer"
@@ -84,6 +90,16 @@ def election_problems(facts: RoleFacts) -> Iterator[Problem]:
                 f"there, let another node win with `{recall_command(seat.name, seat.tenure)}`"
             )
             yield Problem(Level.WARNING, ProblemKind.HOLDER_SILENT, facts.role, text, hint, node)
+
+
+def _long_lease_problem(role: str, seat: SeatFacts) -> Problem:
+    node = seat.tenure.holder
+    text = (
+        f"{node} holds {seat.name} (term {seat.tenure.term}){seat.gone}, but its elections fail until a much "
+        "longer lease of an earlier holder has expired"
+    )
+    hint = f"an election on {node} shows how long that takes. To continue sooner, use a new role name"
+    return Problem(Level.WARNING, ProblemKind.LONG_LEASE, role, text, hint, node)
 
 
 def _expired_problem(role: str, seat: SeatFacts) -> Problem:

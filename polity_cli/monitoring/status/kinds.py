@@ -61,6 +61,7 @@ class ProblemKind(StrEnum):
 
     # Elected roles: `elections.py`
     LEASE_EXPIRED = "lease_expired"
+    LONG_LEASE = "long_lease"
     HOLDER_SILENT = "holder_silent"
 
     # What `polity service add` has set up: `setup_problems.py`

@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli import LostElection
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import PAUSED
@@ -54,6 +55,15 @@ def test_the_nodes_get_one_lease_to_ask_after_a_change(cluster, change, later):
     assert problems(cluster) == []
     cluster.sleep(40)
     assert problems(cluster) == later
+
+
+@pytest.mark.parametrize(("earlier_s", "expected"), [(90, []), (86400, [("warning", "long_lease")])])
+def test_a_wait_for_a_much_longer_lease_is_a_warning(cluster, earlier_s, expected):
+    lease_role(cluster.session("n1"), "poller", earlier_s)
+    cluster.session("n1").recall("poller")
+    with pytest.raises(LostElection):
+        lease_role(cluster.session("n3"), "poller", 90)
+    assert problems(cluster) == expected
 
 
 @pytest.mark.parametrize(
