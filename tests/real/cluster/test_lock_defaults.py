@@ -118,6 +118,23 @@ def test_a_daemon_that_forks_twice_and_logs_needs_the_option_that_its_message_na
     assert len(of_environment(f"TEST_FOLDER={tmp_path}")) == 1
 
 
+@pytest.mark.parametrize("options", ["--linger 0", "--linger 0.2", "--linger 0.2 --slot-id 1"])
+def test_a_message_says_that_leave_running_replaces_linger(lock, options):
+    assert "use --leave-running instead of --linger" in lock("sleep 600 &", *options.split()).stderr
+
+
+@pytest.mark.parametrize(
+    ("script", "options"),
+    [
+        ("sleep 600 & kill -9 $$", ""),
+        ("sleep 600 &", "--linger 0.2 --slot-id 1 --retries 1"),
+    ],
+)
+def test_no_message_suggests_leave_running_where_it_is_refused_or_useless(lock, script, options):
+    said = lock(script, *options.split()).stderr
+    assert (STOPS in said, "--leave-running" in said) == (True, False), said
+
+
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can use su without a password")
 SU = "su nobody --shell /bin/bash --command"
 
@@ -157,7 +174,9 @@ def test_a_process_of_su_is_a_daemon_only_if_it_has_detached(lock, script, optio
 def test_a_lock_waits_for_the_processes_on_the_terminal_of_sudo(lock, tmp_path):
     demand(None if shutil.which("sudo") and shutil.which("script") else "sudo or script is not installed")
     (tmp_path / "backup").write_text("trap '' HUP; seq 1000 > >(sleep 1; wc -l >lines)")
-    assert lock("script -qec 'sudo bash backup' /dev/null").returncode == 0
+    # At the end of its input, script(1) types Ctrl-D. sudo 1.9.13 hangs if a key arrives just as it exits.
+    os.mkfifo(tmp_path / "keys")
+    assert lock("script -qec 'sudo bash backup' /dev/null <>keys").returncode == 0
     assert (tmp_path / "lines").read_text() == "1000\n"
 
 

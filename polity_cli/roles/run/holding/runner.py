@@ -58,6 +58,9 @@ _WATCHDOG_LATE_SHARE = 0.05
 """The same limit as a fraction of the lease. With clock drift, the shortest leases have only 10% to spare."""
 _WATCHDOG_READS_S = 1.0
 """How long the watchdog may take to read `stop` on a busy machine. The kill grace starts after that."""
+_LEAVE_RUNNING_ADVICE = (
+    ". For a server that should keep running without the lock, use --leave-running instead of --linger"
+)
 
 
 class SupervisedCommand(RunWork):
@@ -383,8 +386,8 @@ class Runner:
             return
         self._has_detached = spec.is_service
         advice = "Run servers in the foreground, for example `nginx -g 'daemon off;'`"
-        if not self._has_detached:
-            advice += ", or add --leave-running if they should keep running without the lock"
+        if not (self._has_detached or self._command.linger_s):  # otherwise a signal has killed the command
+            advice += _LEAVE_RUNNING_ADVICE
         logger.warning(
             "%s exited but left background processes, which polity is stopping: %s. %s",
             self._command.argv[0],
@@ -405,7 +408,7 @@ class Runner:
                 "--linger 0 if they do not matter"
             )
             if not (spec.slot and (spec.slot.line or spec.has_retries)):  # these refuse the option
-                advice += ". For a server that should keep running without the lock, use --leave-running"
+                advice += _LEAVE_RUNNING_ADVICE
         logger.warning(
             "the command of %s may be incomplete: it exited but left background processes, which polity is "
             "stopping: %s%s",
