@@ -162,6 +162,13 @@ def of_session(session: int) -> list[int]:
     return [pid for pid in pids if session_of(pid) == session]
 
 
+def owner_of(pid: int) -> int | None:
+    """Return the user ID of a process, or None if it is gone or hidden."""
+    with suppress(*_GONE_OR_HIDDEN):
+        return os.stat(f"/proc/{pid}").st_uid
+    return None
+
+
 def hides_environment(pid: int) -> bool:
     """Return whether this user may not read a process's environment, as with a set-user-ID program."""
     try:
@@ -236,9 +243,9 @@ def _describe(pid: int) -> str:
     name = user = ""
     with suppress(*_GONE_OR_HIDDEN), open(f"/proc/{pid}/comm", encoding="utf-8", errors="replace") as file:
         name = f"{file.read().strip()} "
-    if refuses_signals(pid):
-        with suppress(*_GONE_OR_HIDDEN, KeyError):
-            user = f", user {pwd.getpwuid(os.stat(f'/proc/{pid}').st_uid).pw_name}"
+    if refuses_signals(pid) and (uid := owner_of(pid)) is not None:
+        with suppress(KeyError):
+            user = f", user {pwd.getpwuid(uid).pw_name}"
     return f"{name}(process {pid}{user})"
 
 

@@ -70,6 +70,8 @@ class RunInvocation(NamedTuple):
     """Names the boot and the PID namespace to which both numbers apply. Empty if that is unknown."""
     spares_daemons: bool = False
     """Whether the run has --leave-running, so that its daemons never keep the role."""
+    uid: int = 0
+    """The user of the run."""
 
 
 class RunRecord(NamedTuple):
@@ -261,6 +263,7 @@ class RunLock:
         if record.invocation is not None:
             fields |= {"id": record.invocation.id, "sid": record.invocation.session}
             fields |= {"tick": record.invocation.start_tick, "scope": record.invocation.pid_scope}
+            fields["uid"] = record.invocation.uid
             if record.invocation.spares_daemons:
                 fields["left"] = 1
         if record.is_plain_lock:
@@ -292,6 +295,7 @@ def _invocation_in(fields: dict[str, Any]) -> RunInvocation:
         int(fields.get("tick", 0)),
         str(fields.get("scope", "")),
         "left" in fields,
+        int(fields.get("uid", 0)),
     )
 
 

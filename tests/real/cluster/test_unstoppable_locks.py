@@ -69,6 +69,27 @@ def test_a_lock_around_sudo_stays_with_its_dead_node_unless_it_accepts_the_risk(
     run(other, "run", "plain", "true", code=0)
 
 
+@pytest.mark.parametrize("options", [(), ("--max-runtime", "3")], ids=["SIGTERM", "max-runtime"])
+def test_a_stopped_lock_around_sudo_stays_with_its_node_until_its_step_has_exited(
+    shared_cluster, tmp_path, sudo, options
+):
+    holder, other, _ = bootstrap_with_one_to_spare(shared_cluster(3, voters="agent")).nodes
+    role = tmp_path.name
+    # Like the real sudo, this one can be stopped, but its step cannot.
+    wait = f"sh -c 'echo $0 >{tmp_path}/step; exec sleep 600' $!"
+    script = f"env -i sleep 600 >&- 2>&- & exec {' '.join(AS_NOBODY)} {wait}"
+    with running(holder, role, *BOUNDS, *options, "--", *sudo, "sh", "-c", script, user=AS_NOBODY) as process:
+        step = pid_in(tmp_path / "step")
+        try:
+            if not options:
+                process.terminate()
+            assert f"{holder.name} keeps {role}" in end(process)[2]
+            run(other, "run", role, "--wait-for", "20", "true", code=3)  # the agent has looked by then
+        finally:
+            os.kill(step, signal.SIGKILL)
+    run(other, "run", role, "--wait-for", str(TIMEOUT_S), "true", code=0)
+
+
 def test_a_killed_lock_stays_with_its_node_until_its_processes_have_exited(shared_cluster, tmp_path):
     holder, other, third = bootstrap_with_one_to_spare(shared_cluster(3, voters="agent")).nodes
     role = tmp_path.name

@@ -53,11 +53,12 @@ class Releaser:
             held.lock.note_release(held.spec.role, held.tenure.term)
         if ended.may_run_on:
             held.note_survivors()
-            if held.tenure.forbids_take_over and ended.has_lost_quorum:
-                # The partition may end at any moment, and a release would then let the next holder start.
+            if held.tenure.forbids_take_over and not _was_taken_away(ended):
+                # A release would let the next holder start. The agent watches the remaining processes.
                 self._frontend.report(
                     f"{held.node} keeps {held.spec.role}, because its command may still be running",
-                    hint="polity releases the role once the command's processes have exited",
+                    hint="stop its processes as root. polity releases the role once they have exited, but "
+                    "does not wait for any that have started a session of their own",
                     is_urgent=True,
                 )
                 return
@@ -109,8 +110,8 @@ class Releaser:
             held.lock.note_halt(Halt(held.spec.role, held.tenure.term, usable_reason(why)))
 
     def _report_halt(self, held: HeldRole, ended: Ended, why: str) -> None:
-        if ended.lost not in ("", WATCHDOG_KILLED, TOO_OLD) and not ended.has_lost_quorum:
-            return  # someone has released or moved the role
+        if _was_taken_away(ended):
+            return
         role = held.spec.role
         self._frontend.report(
             f"{held.node} keeps {role}, because the command failed or was interrupted: {why}",
@@ -160,3 +161,8 @@ class Releaser:
                 f"{shell_word(held.spec.role)}`",
                 is_urgent=True,
             )
+
+
+def _was_taken_away(ended: Ended) -> bool:
+    """Return whether the work was stopped because someone has released or moved its role."""
+    return ended.lost not in ("", WATCHDOG_KILLED, TOO_OLD) and not ended.has_lost_quorum

@@ -7,8 +7,8 @@ A process provably belongs to the run if it has the run's random ID in its envir
 session, or if it descends from such a process. The ID alone is no proof, because at(1) copies the environment
 into jobs that the watchdog would never have stopped. Daemons and steps under su(1) have a session of their
 own, so they cannot be told from such jobs, and are only listed, unless the run has --leave-running. So are
-the session's processes that this user cannot inspect, if they started after the command. While any process is
-listed, this node neither releases the role nor runs the command again.
+the session's processes that the run's user cannot inspect, if they started after the command. While any
+process is listed, this node neither releases the role nor runs the command again.
 
 This user may be unable to kill a step under sudo(8), but sudo relays SIGTERM to it. sudo also copies the
 step's output, so suspending it would freeze the step. The scripts that called it are suspended until it has
@@ -42,7 +42,7 @@ A second SIGTERM could abort a step's clean-up, and nothing else leads to a step
 def new_invocation(random_id: str, spares_daemons: bool = False) -> RunInvocation:
     """Return the marks by which the processes of a command that has yet to start can be found."""
     tick = int(boottime_s() * os.sysconf("SC_CLK_TCK"))
-    return RunInvocation(random_id, os.getsid(0), tick, _pid_scope(), spares_daemons)
+    return RunInvocation(random_id, os.getsid(0), tick, _pid_scope(), spares_daemons, os.geteuid())
 
 
 def kill_survivors(record: RunRecord) -> list[int]:
@@ -114,6 +114,11 @@ def _uninspectable(invocation: RunInvocation) -> set[int]:
         tick = start_tick_of(pid)
         return tick is not None and tick >= invocation.start_tick
 
+    def may_lack_id(pid: int) -> bool:
+        # An agent that runs as root can read the environment of a step under sudo(8), which has cleared it.
+        has_changed_user = invocation.uid != 0 and processes.owner_of(pid) != invocation.uid
+        return has_changed_user or processes.hides_environment(pid)
+
     # After a reboot, in another container, or with a new leader, the same number means another session.
     if invocation.pid_scope != _pid_scope() or is_new(invocation.session):
         return set()
@@ -123,7 +128,7 @@ def _uninspectable(invocation: RunInvocation) -> set[int]:
     return {
         pid
         for pid in processes.of_session(invocation.session)
-        if pid not in own and is_new(pid) and processes.hides_environment(pid) and processes.is_running(pid)
+        if pid not in own and is_new(pid) and may_lack_id(pid) and processes.is_running(pid)
     }
 
 

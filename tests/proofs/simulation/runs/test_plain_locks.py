@@ -7,7 +7,7 @@ import pytest
 from polity_cli.core.operations import uses
 from polity_cli.roles.run import lifecycle, takeover
 from polity_cli.roles.run.acquiring import candidacy
-from polity_cli.roles.run.releasing import abandoned_roles
+from polity_cli.roles.run.releasing import abandoned_roles, release
 from polity_cli.roles.run.spec import Bounds, RunSpec
 from polity_cli.roles.run.work import Ended
 from tests.proofs.checkers.operation import Violation
@@ -111,6 +111,14 @@ def test_a_lock_around_sudo_does_not_run_twice_except_with_an_injected_bug(monke
     steps = step._replace(changes_user=True), WAITER, *partition, *looks_of_the_agent(50)
     assert order_of(*steps) == ["n0", "n1"]
     monkeypatch.setattr(*bug)
+    with pytest.raises(Violation, match="R2"):
+        order_of(*steps)
+
+
+def test_a_stopped_lock_around_sudo_waits_for_its_step_except_with_an_injected_bug(monkeypatch, step):
+    steps = step._replace(changes_user=True), WAITER, Incident(5, "n0", Kind.STOP), *looks_of_the_agent(20)
+    assert order_of(*steps) == ["n0", "n1"]
+    monkeypatch.setattr(release, "_was_taken_away", lambda _: True)
     with pytest.raises(Violation, match="R2"):
         order_of(*steps)
 
