@@ -5,7 +5,7 @@ from math import inf
 from typing import Any, Self, cast
 
 from polity_cli.core.client.explain import error_of, paused, slot_taken
-from polity_cli.core.client.session import SessionOptions
+from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
@@ -26,7 +26,7 @@ from polity_cli.roles.run.use import belongs_to_runs, record_use, recorded_as_el
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
-from polity_cli.testing.memory import FakeSession, FakeVoters
+from polity_cli.testing.memory import FakeVoters
 
 
 class Blocks:
@@ -61,13 +61,13 @@ class FakeRun:
     uses_hooks = False
 
     def __init__(
-        self, blocks: Blocks, spec: RunSpec, node: str, stop: Stop, is_nested: Callable[[], bool]
+        self, blocks: Blocks, spec: RunSpec, session: Session, stop: Stop, is_nested: Callable[[], bool]
     ) -> None:
-        self.role, self.node = composed(spec.role), node
+        self.role, self.node = composed(spec.role), session.node
         self.seats = spec.seats
         self.held: HeldRole | None = None
         self._blocks, self._voters, self._spec, self._stop = blocks, blocks.voters, spec, stop
-        self._session = FakeSession(blocks.voters, node, Stop(), SessionOptions(needs_reasons=True))
+        self._session = session
         self._is_nested = is_nested
 
     @property
@@ -233,9 +233,9 @@ class FakeRun:
 class FakeHold(Hold):
     """A hold without a deadline. It is lost as soon as the role changes or the voters lose their quorum."""
 
-    def connect(self, blocks: Blocks, node: str) -> Self:
+    def connect(self, blocks: Blocks, session: Session) -> Self:
         self._blocks, self._voters = blocks, blocks.voters
-        self._fake = FakeRun(blocks, self._spec, node, self._frontend.stop, self._outer.may_work)
+        self._fake = FakeRun(blocks, self._spec, session, self._frontend.stop, self._outer.may_work)
         self._run = cast(Any, self._fake)
         return self
 

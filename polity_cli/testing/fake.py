@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 from polity_cli.api import Polity, _instances
 from polity_cli.core.client.client import Client
-from polity_cli.core.client.session import Session
+from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.consensus.drain_marks import drained_in, mark_of, roles_in
 from polity_cli.core.consensus.operation import Outcome
 from polity_cli.core.operations import uses
@@ -98,7 +98,8 @@ class FakeBackend(Backend):
         self._blocks, self._node = blocks, node
 
     def hold(self, spec: RunSpec, closed: Stop, **options: Any) -> Hold:
-        return FakeHold(spec, self.client, closed, **options).connect(self._blocks, self._node)
+        session = ObservingSession(self._blocks, self._node, Stop(), SessionOptions(needs_reasons=True))
+        return FakeHold(spec, self.client, closed, **options).connect(self._blocks, session)
 
     def vote(self, *arguments: object, **options: object) -> None:
         return None
