@@ -164,10 +164,7 @@ def _output_hint(facts: RoleFacts, run: SlotRun) -> str:
     if facts.origin == Origin.BLOCK or not run.node or slot_time(run.slot) is None:
         return f"see `polity slots {shell_word(facts.role)}`"
     user = next((report.work.user for report in facts.reported if report.node == run.node), "")
-    return (
-        f"cron on {run.node} has mailed any output to {user or 'the owner of the crontab'}, unless the "
-        "crontab sends it elsewhere or the node has no mail server"
-    )
+    return f"its output is in cron's mail to {user or 'its user'} on {run.node}, unless it was redirected"
 
 
 def _start_hint(facts: RoleFacts, last_node: str | None) -> str:
@@ -187,11 +184,10 @@ def _start_hint(facts: RoleFacts, last_node: str | None) -> str:
     # Two jobs may share the role, and the record has the schedule of the one that ran last.
     line = (facts.use and facts.use.line) or (report and report.work.line) or "SCHEDULE"
     dashes = "" if role.startswith("-") else " --"  # `shell_word` already adds "--" before such a name
-    user = (report and report.work.user) or "the owner of the crontab"
+    user = (report and report.work.user) or "its user"
     return (
         f"run `polity run --rerun {shell_option('--slot', line)} {shell_word(role) + dashes} COMMAND` "
-        f"as {user} {where}. Copy COMMAND and any other options from the job's entry in `crontab -l` or "
-        "/etc/cron.d"
+        f"as {user} {where}, with COMMAND and any other options from its cron entry"
     )
 
 

@@ -69,7 +69,7 @@ def for_down(facts: RoleFacts, seat: SeatFacts) -> str:
         retire = f"`polity service remove {quoted}` on each of its nodes"
     else:
         retire = f"`polity forget {quoted}`"
-    return f"{remedy}. `polity log {quoted}` shows why. To remove the service, run {retire}"
+    return f"{remedy}. `polity log {quoted}` shows why. To remove it, run {retire}"
 
 
 def _is_set_up_nowhere(facts: RoleFacts) -> bool:

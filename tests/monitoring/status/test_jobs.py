@@ -135,7 +135,7 @@ RERUN = "`polity run --rerun --slot '0 3 * * *' backup -- COMMAND`"
 @pytest.mark.parametrize(
     ("facts", "report", "parts"),
     [
-        (job(code=1), IN_CRONTAB, ["cron on db2 has mailed any output to ops", f"{RERUN} as ops on db2"]),
+        (job(code=1), IN_CRONTAB, ["cron's mail to ops on db2", f"{RERUN} as ops on db2"]),
         (job(slot=YESTERDAY), IN_CRONTAB, [f"{RERUN} as ops on db2", "`polity forget backup`"]),
         (job(SlotOutcome.UNKNOWN), IN_CRONTAB, [RERUN]),
         (
