@@ -26,7 +26,7 @@ UNITS = JobUnits.of("backup")
 def stamp(tmp_path, monkeypatch):
     monkeypatch.setattr(systemd, "FOLDER", str(tmp_path))
     monkeypatch.setattr(timer_stamp, "FOLDER", str(tmp_path / "timers"))
-    monkeypatch.setattr(systemd, "systemctl", lambda *_: "NeedDaemonReload=no")
+    monkeypatch.setattr(systemd, "run", lambda *_, **__: "NeedDaemonReload=no")
     monkeypatch.setattr(needrestart, "exempt_units", lambda: None)
     return tmp_path / "timers/stamp-polity-job@backup.timer"
 
@@ -64,7 +64,7 @@ def test_a_run_catches_up_if_its_timer_started_late(stamp, monkeypatch, started_
     monkeypatch.setattr(timer_stamp, "time", lambda: due + 30)
     monkeypatch.setattr(timer_stamp, "monotonic", lambda: 130)
     started = f"ActiveEnterTimestampMonotonic={(100 + started_after_s) * 1e6:.0f}"
-    monkeypatch.setattr(systemd, "systemctl", lambda *_: started)
+    monkeypatch.setattr(systemd, "run", lambda *_, **__: started)
     seen = []
 
     def run(_, job, *__, **___):

@@ -54,7 +54,7 @@ class Stage(ABC):
     def look(self) -> Facts:
         """Return the facts. That of a bare part is its SubState and its job, such as dead+start."""
         names = self.cast.names
-        with patch.object(systemd, "run", self.run):
+        with patch.object(systemd, "run", lambda *words, **_: self.run(*words)):
             states = systemd.show(list(names.values()), [*_EQUAL, *_RELATIONS, *_CHANGING])
         self._states = dict(zip(names, states, strict=True))
         facts: Facts = {"refused": "yes" if self._was_refused else "no"}
