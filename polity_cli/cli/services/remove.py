@@ -125,7 +125,7 @@ def _remove_service(
     if keeps_running:
         removed_standby.free(definition.role)  # an earlier definition may have had other units
     elif removed_standby.paths_of(definition.role):
-        why_guarded = "" if force or data["retired"] else ask_other_nodes(target.complete_command)
+        why_guarded = "" if force else ask_other_nodes(target.complete_command)
         data["guarded"] = bool(why_guarded)
         sentences += _free_or_keep_guarded(definition, why_guarded, is_forced=force)
     uninstall.delete_tombstone(target.service)

@@ -111,6 +111,21 @@ def test_a_renamed_or_silent_service_keeps_the_guards_and_only_force_frees_them(
     wait_for(lambda: not db2.run("polity roles").returncode, 60, "db2 to return")
 
 
+def test_a_removal_during_a_rename_keeps_the_guards(site):
+    db1, db2, db3 = site.hosts
+    install(site, "wiki.service", SLEEPS)
+    for host in site.hosts:
+        host.do("polity service add wiki")
+    db1.do("polity pause wiki; polity service add wiki --role pages")
+    assert answer(db3, "service remove wiki")["guarded"]
+    db2.do("systemctl stop polity-service@wiki; polity resume wiki")
+    said = db2.do("polity service remove wiki")
+    assert ("the role is retired" in said, "pages is still set up on db1" in said) == (True, True)
+    db2.do("systemctl start wiki")
+    assert active(site, "wiki") == [db1]
+    remove_everywhere(site, "wiki")
+
+
 def test_a_dropped_unit_cannot_start_until_no_node_lists_it(site):
     db1, db2, db3 = site.hosts
     for name in ("front", "back"):

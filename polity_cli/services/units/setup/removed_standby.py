@@ -164,7 +164,8 @@ def free(role: str) -> None:
 def ask_other_nodes(command: SupervisorCommand, *, is_repeated: bool = False) -> str:
     """Return why the units of a removed service must stay guarded, or "" if no other node has it.
 
-    If the removal `is_repeated`, the role may have been renamed since, so any role with these units counts.
+    The other nodes may have renamed the service, so any role with these units counts. That is impossible for
+    a service with a mount until the removal `is_repeated`, because `add` refuses a second role for its disk.
     """
     definition = command.definition(default_role="")
     try:
@@ -177,7 +178,7 @@ def ask_other_nodes(command: SupervisorCommand, *, is_repeated: bool = False) ->
 def _why_guarded(session: Session, definition: Definition, is_repeated: bool) -> str:
     reports = read_reports(session)
     reports.pop(session.node, None)
-    units = set(definition.units) if is_repeated else set()
+    units = set(definition.units) if is_repeated or not definition.mounts else set()
     works = {
         node: work
         for role, by_node in managed_services_by_role(reports).items()
