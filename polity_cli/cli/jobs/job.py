@@ -78,7 +78,7 @@ def add(
     polity reports whether a new schedule causes an extra or a skipped run. A run in progress is not affected.
 
     Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell.
-    A new job with a pipeline needs pipefail, or --env SHELL=/bin/sh if only its last command matters:
+    A new job with a pipeline needs bash and pipefail, or --env SHELL=/bin/sh if only its last step matters:
 
     \b
       polity job add dump --at @daily --env SHELL=/bin/bash \\
