@@ -80,6 +80,8 @@ class RetryLoop:
             obstacle, failure = self._try_step(step)
             if obstacle is None:
                 return
+            if failure and self._stop.is_set() and self._reported:
+                obstacle = Obstacle(self._reported)  # an interrupted query only looks like a lost quorum
             if not (self._stop.is_set() or self._deadline.left_s()):
                 self._give_up(obstacle, failure)
             if obstacle.text != self._reported:
