@@ -67,8 +67,9 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
     assert {f["check"]: f["level"] for f in unfit["findings"]}["enrolment"] == "FAIL"
 
     status = Path(f"/proc/{first.voter_pid}/status").read_text()
-    resident_kb = int(re.findall(r"^VmRSS:\s+(\d+) kB$", status, re.MULTILINE)[0])
-    assert resident_kb < 40_000, "`polity agent` stays small"
+    # File-backed pages are left out, because their number depends on the page cache.
+    private_kb = int(re.findall(r"^RssAnon:\s+(\d+) kB$", status, re.MULTILINE)[0])
+    assert private_kb < 29_000, "`polity agent` stays small"
 
 
 @pytest.mark.slow
