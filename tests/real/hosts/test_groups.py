@@ -434,7 +434,7 @@ def test_a_service_that_fails_on_all_nodes_can_be_repaired_with_its_disk_mounted
         host.do("touch /run/damaged")
     db1.do("systemctl kill -s KILL books")
     wait_for(
-        lambda: "`polity pause books && polity pin --no-start books`" in db3.run("polity status").stdout,
+        lambda: "polity pause --force books && polity pin --no-start" in db3.run("polity status").stdout,
         60,
         "the hint",
     )
