@@ -34,9 +34,9 @@ def recall(role: str, holder: str | None, term: int | None, reason: str, options
     """Take ROLE from its holder and leave it vacant.
 
     You can run this on any node, for example to free a role whose holder has died. It frees an elected, kept
-    or halted role, and stops a running lock, job or service. The command exits with status 0 if it freed
-    ROLE, 4 if ROLE was already vacant, and 3 if ROLE is pinned or paused, or --holder or --term does not
-    match.
+    or halted role, and stops a running lock, job or service, including a service's --with jobs. The command
+    exits with status 0 if it freed ROLE, 4 if ROLE was already vacant, and 3 if ROLE is pinned or paused, or
+    --holder or --term does not match.
     """
     check_role(role)
     if holder is not None:
