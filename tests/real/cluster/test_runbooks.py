@@ -953,7 +953,8 @@ def test_the_stop_signal_of_polity_is_not_mistaken_for_ctrl_c(start, node, role)
     ids=["guard", "retries", "leave-running", "nested", "watch", "timeout", "leave-running and a trap"],
 )
 def test_ctrl_c_ends_the_script_and_all_its_processes(start, node, role, command, step):
-    ask(node, "elect", role)
+    if command.startswith("watch"):  # it needs a change to deliver, but a lock refuses an elected role
+        ask(node, "elect", role)
     assert start(f"{POLITY} {command}", step).after(CTRL_C) == ENDS
 
 
