@@ -69,6 +69,10 @@ def test_one_command_moves_the_vote_and_the_service_and_waits_for_the_job(nodes,
 def test_the_hint_of_uninstall_works_without_an_agent(nodes):
     n1, n2, *_ = nodes
     wait_for_voters(n2, "n1 n2 n3 n4")
+    # The first election may have come before n1 had a vote, and its ledger must know the holder.
+    ok(ask(n1, "resign", "report"))
+    term = ok(ask(n1, "elect", "report")).data["term"]
+    wait_for(lambda: ask(n1, "who", "report", "--cached").data["term"] == term, TIMEOUT_S, "the announcement")
     n1.kill_voter()
     lines = []
     _report_vote_and_roles(Settings(n1.rpc_addr, None, str(n1.state_dir), "polity", None), lines.append)
