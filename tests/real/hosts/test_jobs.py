@@ -326,7 +326,7 @@ def test_a_timer_waits_for_its_service_a_retry_follows_it_and_a_drain_waits(site
     second = db2 if first is db1 else db1
     first.do("systemctl is-active db; systemctl restart db; sleep 3")
     assert "is running" in db3.do("polity slots follow"), "a restart in place does not stop the job"
-    first.do(f"polity transfer db --to {second.name}")
+    first.do(f"polity transfer db --to {second.name} --force")
     wait_for(lambda: record.read_text().split() == [first.name, second.name], 60, "the second attempt")
 
     assert "db is needed by the job follow" in second.run("sleep 6; polity drain --timeout 10").stderr
