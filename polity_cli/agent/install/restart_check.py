@@ -37,7 +37,9 @@ def _why_cron_starts_no_agent(settings: Settings) -> str:
     except Unfit as error:
         return str(error)
     try:
-        targets = [(it.command.namespace, rpc_port(it.command.rpc_addr)) for it in Crontab(text).entries]
+        targets = [
+            (entry.command.namespace, rpc_port(entry.command.rpc_addr)) for entry in Crontab(text).entries
+        ]
     except PolityError:
         return ""  # an entry starts some agent, in a way that the user has written
     has_entry = (settings.namespace, rpc_port(settings.rpc_addr)) in targets

@@ -172,7 +172,9 @@ def _start_hint(facts: RoleFacts, last_node: str | None) -> str:
     role = facts.role
     reports = [report for report in facts.reported if report.work.origin == facts.origin]
     report = min(
-        reports, key=lambda it: (bool(it.why_unfit or it.is_drained), it.node != last_node), default=None
+        reports,
+        key=lambda report: (bool(report.why_unfit or report.is_drained), report.node != last_node),
+        default=None,
     )
     where = f"on {report.node}" if report else "on a node that has the job"
     if facts.origin == Origin.TIMER:
