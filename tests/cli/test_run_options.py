@@ -42,6 +42,9 @@ def test_failover_is_the_default(job_of, words, takes_over):
     [
         *((1000, f"-- {program} true", True) for program in ("sudo", "/usr/bin/su", "doas")),
         (1000, "--wait --no-take-over --max 2 -- sudo true", True),
+        (0, "--no-take-over -- true", True),
+        (0, "--no-take-over --lease 9 -- true", True),
+        *((0, f"--no-take-over {o} -- true", False) for o in ("--service", "--slot-id 1", "--keep")),
         (0, "-- sudo true", False),
         (1000, "-- sh -c sudo", False),
         *(
@@ -51,7 +54,7 @@ def test_failover_is_the_default(job_of, words, takes_over):
         (1000, "--keep-on-failure -- sudo true", False),
     ],
 )
-def test_only_a_users_plain_lock_around_sudo_forbids_a_take_over(job_of, monkeypatch, user, words, is_marked):
+def test_a_lock_forbids_a_take_over_on_request_or_around_sudo(job_of, monkeypatch, user, words, is_marked):
     monkeypatch.setattr(run_command, "check", lambda *_: None)  # the program need not be installed
     monkeypatch.setattr(os, "geteuid", lambda: user)
     assert bool(job_of(words).mark) is is_marked

@@ -234,8 +234,8 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
 @click.option(
     "--take-over/--no-take-over",
     default=None,
-    help="Take ROLE over from a holder whose lease has expired. If someone should inspect an interrupted "
-    "task first, add --no-take-over to every command for ROLE [default: on].",
+    help="Take ROLE over from a holder whose lease has expired. With --no-take-over, this command does not, "
+    "and its own lock stays with a dead node, so that someone can inspect the task [default: on].",
 )
 @click.option(
     "--stop-signal",
@@ -349,6 +349,7 @@ def run(
             wait_for_s=holding.wait_for or inf,
             takes_over=holding.take_over is not False,
             takes_over_by_default=holding.take_over is None and not (slot or timing.lease),
+            forbids_take_over=holding.take_over is False,
             health=health_check,
             max_runtime_s=process.max_runtime or inf,
             seats=holding.seats,

@@ -4,7 +4,7 @@ from collections.abc import Collection
 
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.shell import shell_option, shell_word
-from polity_cli.core.consensus.tenure import PAUSED, Tenure
+from polity_cli.core.consensus.tenure import MANUAL, PAUSED, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import Node
 from polity_cli.errors import (
@@ -159,12 +159,17 @@ def recall_command(role: str, tenure: Tenure) -> str:
 def manual_release_hint(role: str, tenure: Tenure) -> str:
     """Return the hint for a lock that `forbids_take_over`, and whose holder no longer renews it."""
     why = "runs as another user"
+    future = (
+        ". To fail over in future, and accept the risk of two copies, add --take-over to every command for "
+        "this role"
+    )
     if tenure.has_survivors:
         why = "has outlived its `polity run` (see the agent's log there)"
+    elif tenure.claim.startswith(MANUAL):
+        why, future = "has --no-take-over", ""
     return (
         f"no node takes over, because the command on {tenure.holder} {why}, and may still be running. Once "
-        f"it has stopped, run `{recall_command(role, tenure)}`. To fail over in future, and accept the risk "
-        "of two copies, add --take-over to every command for this role"
+        f"it has stopped, run `{recall_command(role, tenure)}`{future}"
     )
 
 

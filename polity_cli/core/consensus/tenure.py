@@ -35,7 +35,9 @@ OTHER_USER = b"\xa7usr"
 """The claim prefix of a lock whose command runs as a user whose processes polity cannot stop."""
 SURVIVORS = b"\xa7kil"
 """The claim prefix of a lock that a node keeps because processes of a killed run remain."""
-NO_TAKE_OVER = OTHER_USER, SURVIVORS
+MANUAL = b"\xa7man"
+"""The claim prefix of a lock with --no-take-over."""
+NO_TAKE_OVER = OTHER_USER, SURVIVORS, MANUAL
 PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
 PINNED_IN_PAUSE = (PINNED + b"p", PINNED + b"P")

@@ -98,9 +98,12 @@ def has_other_local_run(session: Session, role: str, tenure: Tenure, deadline: D
 
 
 def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return `tenure.is_of_a_run`, but False for an election with a slot. Raises NoQuorum, SerfError."""
-    if tenure.is_leased or not tenure.is_of_a_run:
-        return tenure.is_leased
+    """Return whether a run without --keep has this tenure. Raises NoQuorum, SerfError."""
+    if tenure.is_leased or tenure.forbids_take_over:
+        return True
+    if not tenure.is_of_a_run:
+        return False
+    # An election can have a slot too, but it has no lease.
     leases = session.leases.latest(role, deadline=deadline)
     return any(lease.term == tenure.term or lease.older_s for lease in leases)
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.consensus.slot import NO_SLOT
-from polity_cli.core.consensus.tenure import OTHER_USER, Tenure
+from polity_cli.core.consensus.tenure import MANUAL, OTHER_USER, Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.errors import BadInput
 from polity_cli.hints import Hint
@@ -209,6 +209,8 @@ class RunSpec(NamedTuple):
     """Whether `keep` applies only if the work fails or is interrupted."""
     takes_over_by_default: bool = False
     """Whether `takes_over` is set although no option of the command has asked for it."""
+    forbids_take_over: bool = False
+    """Whether the command has --no-take-over. A lock then also stays with this node if the node dies."""
     is_service: bool = False
     """Whether the work should always be running on some node. No other option implies this."""
 
@@ -236,7 +238,7 @@ class RunSpec(NamedTuple):
         """Whether this is a lock command that has not asked for failover, and so not accepted its risks."""
         asks_for_failover = self.bounds.given_lease_s or (self.takes_over and not self.takes_over_by_default)
         is_lock_command = self.kind is Kind.LOCK and isinstance(self.work, CommandSpec)
-        return is_lock_command and not (self.keep or asks_for_failover)
+        return is_lock_command and not self.keep and (self.forbids_take_over or not asks_for_failover)
 
     @property
     def mark(self) -> bytes:
@@ -244,7 +246,11 @@ class RunSpec(NamedTuple):
 
         It is part of the election, because a holder cannot tell anyone once it is partitioned.
         """
-        return OTHER_USER if self.is_plain_lock and self.command.changes_user else b""
+        if not self.is_plain_lock:
+            return b""
+        if self.forbids_take_over:
+            return MANUAL
+        return OTHER_USER if self.command.changes_user else b""
 
     @property
     def may_be_service(self) -> bool:

@@ -82,7 +82,7 @@ class Call:
         spec = spec._replace(health=plan.health, max_runtime_s=plan.max_runtime_s)
         spec = spec._replace(releases_on_success=plan.releases_on_success)
         spec = spec._replace(takes_over_by_default=plan.takes_over_by_default)
-        spec = spec._replace(is_service=plan.is_service)
+        spec = spec._replace(is_service=plan.is_service, forbids_take_over=plan.forbids_take_over)
         self.stall = Stalls(environment, name, plan.stalls)
         self._run = None
         self._signal = 0

@@ -90,6 +90,7 @@ class RunPlan(NamedTuple):
     stuck_after_s: float = inf
     releases_on_success: bool = False
     takes_over_by_default: bool = False
+    forbids_take_over: bool = False
     changes_user: bool = False
     is_unkillable: bool = False
 

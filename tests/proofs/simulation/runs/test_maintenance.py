@@ -9,7 +9,7 @@ import pytest
 from polity_cli.core.client.leases import Leases
 from polity_cli.core.consensus import lease_list
 from polity_cli.errors import NoQuorum, StillWorking
-from polity_cli.roles.run.spec import Bounds
+from polity_cli.roles.run.spec import Bounds, RunSpec
 from polity_cli.roles.run.waiting import nesting
 from tests.proofs.checkers.runs import spans
 from tests.proofs.model.drains.space import Bug
@@ -137,6 +137,22 @@ def test_nobody_waits_long_for_a_job_that_died_before_its_first_lease(order, dea
     unlucky = job("n0", 1.0, 5.0, stalls=(Stall("elect", 3.0, is_after=True),))
     script = script_of(unlucky, Incident(2.0, "n0", death), order._replace(limit_s=20.0))
     assert simulate(script).operators[0].has_succeeded
+
+
+@pytest.mark.parametrize(
+    "order", [drain_of("n0", 30.0, node="n2"), pause_of(LOCK, 30.0)], ids=["drain", "pause"]
+)
+def test_only_force_takes_a_dead_nodes_lock_that_forbids_a_take_over(order, monkeypatch) -> None:
+    holder = lock("n0", 1.0, 60.0, takes_over=False, forbids_take_over=True)
+
+    def operator_of(order):
+        death = Incident(5.0, "n0", Kind.CRASH), Incident(10.0, "n0", Kind.REPORT_FAILED)
+        return simulate(script_of(holder, *death, order)).operators[0]
+
+    assert "has --no-take-over" in str(operator_of(order).error)
+    assert operator_of(order._replace(force=True)).has_succeeded
+    monkeypatch.setattr(RunSpec, "mark", b"")
+    assert operator_of(order).has_succeeded
 
 
 def test_the_unused_seat_of_a_paused_service_delays_no_drain() -> None:

@@ -115,6 +115,16 @@ def test_a_lock_around_sudo_does_not_run_twice_except_with_an_injected_bug(monke
         order_of(*steps)
 
 
+def test_no_waiter_takes_a_lock_with_no_take_over_except_with_an_injected_bug(monkeypatch, step):
+    partition = Incident(5, "n0", Kind.PART, ("n0",)), Incident(45, "all", Kind.CLEAR)
+    holder = step._replace(takes_over=False, takes_over_by_default=False, forbids_take_over=True)
+    steps = holder, WAITER, *partition, *looks_of_the_agent(50)
+    assert order_of(*steps) == ["n0", "n1"]
+    monkeypatch.setattr(RunSpec, "mark", b"")
+    with pytest.raises(Violation, match="R2"):
+        order_of(*steps)
+
+
 def test_a_stopped_lock_around_sudo_waits_for_its_step_except_with_an_injected_bug(monkeypatch, step):
     steps = step._replace(changes_user=True), WAITER, Incident(5, "n0", Kind.STOP), *looks_of_the_agent(20)
     assert order_of(*steps) == ["n0", "n1"]
