@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.devcluster import wait_for
-from tests.real.cluster.commands import OK, bootstrapped
+from tests.real.cluster.commands import OK, ask, bootstrapped
 from tests.real.cluster.runs import minutes_ago
 
 
@@ -113,25 +113,29 @@ def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_
 
 
 @pytest.mark.slow
-def test_the_two_cron_lines_in_the_manual_run_in_sequence_without_sending_mail(cluster, tmp_path):
+def test_the_two_jobs_in_the_manual_run_in_sequence_and_each_shows_its_result(cluster, tmp_path):
     nodes = bootstrapped(cluster(3, voters="agent")).nodes[:2]
     manual = (Path(__file__).parents[3] / "docs/guides/jobs.md").read_text().splitlines()
-    lines = [shlex.split(text.partition("polity run")[2]) for text in manual if " run repo " in text]
+    lines = [shlex.split(text.partition("job add")[2]) for text in manual if " run repo " in text]
     done, busy = tmp_path / "done", tmp_path / "busy"
     os.mkfifo(busy)
     runs = []
     with ExitStack() as stack:
-        for (role, _, _, *options, name), minutes in zip(lines, (6, 1), strict=True):
-            work = f"echo {name} >>{done}; read end <{busy}; echo end >>{done}"
-            words = (role, *minutes_ago(minutes), *options, "/bin/sh", "-c", work)
+        for (role, _, _, _, _, *lock, name), code in zip(lines, (7, OK), strict=True):
+            work = f"echo {name} >>{done}; read end <{busy}; echo end >>{done}; exit {code}"
+            command = (sys.executable, "-m", "polity_cli", *lock, "/bin/sh", "-c", work)
+            words = (role, *minutes_ago(1), "--conflict-exit-code", "0", "--", *command)
             runs.extend(started(stack, node, *words) for node in nodes)
-            wait_for(lambda: done.exists() and runs[0].poll() != runs[1].poll(), 30, "one node to back up")
-        time.sleep(1)
+            wait_for(lambda: done.exists() and runs[-1].poll() != runs[-2].poll(), 30, "one node to lose")
+        (waiting,) = (run for run in runs[-2:] if run.poll() is None)
+        assert "standing by for repo" in waiting.stderr.readline()
         busy.write_text("end\n")
         wait_for(lambda: "prune" in done.read_text(), 30, "the second command")
         busy.write_text("end\n")
-        assert {result_of(run, 60) for run in runs} == {("", "", OK)}
+        assert sorted(result_of(run, 60)[2] for run in runs) == [OK, OK, OK, 7]
     assert done.read_text().split() == ["run-backup", "end", "run-prune", "end"]
+    jobs = ask(nodes[0], "status").data["work"]["jobs"]
+    assert {job["role"]: job["state"] for job in jobs} == {"backup": "failed", "prune": "done"}
 
 
 @pytest.mark.release
