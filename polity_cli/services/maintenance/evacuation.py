@@ -77,8 +77,8 @@ class MoveDeferred(NamedTuple):
 _RUNNING_JOB = MoveDeferred("is still running")
 
 
-def _wait_for_lock(session: Session, role: str, tenure: Tenure) -> MoveDeferred:
-    if gone := describe_gone_holder(session, role, tenure):
+def _wait_for_lock(session: Session, tenure: Tenure) -> MoveDeferred:
+    if gone := describe_gone_holder(session, tenure):
         return MoveDeferred(f"may still be running: {gone}")
     return MoveDeferred(f"is still running, {LOCK_MAY_FINISH}", is_lock=True)
 
@@ -203,7 +203,7 @@ class Evacuation:
                     return Obstacle(f"{result.role} is moving off {self._node}")
                 deferred[role] = result
             elif has_command(session, role, tenure):
-                deferred[role] = _wait_for_lock(session, role, tenure)
+                deferred[role] = _wait_for_lock(session, tenure)
             else:
                 elected.append(role)
         if not deferred:
@@ -246,7 +246,7 @@ class Evacuation:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
         kind = kind_of_holder(session, role, tenure, kind)
         if kind is not Kind.SERVICE:
-            return _RUNNING_JOB if kind is Kind.JOB else _wait_for_lock(session, role, tenure)
+            return _RUNNING_JOB if kind is Kind.JOB else _wait_for_lock(session, tenure)
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)
         if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
             return MoveDeferred(_why_waiting(wait))

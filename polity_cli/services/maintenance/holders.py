@@ -1,6 +1,6 @@
 """Finds out what a role's holder is running. A drain or a pause stops a service, and waits for the rest."""
 
-from polity_cli.core.client.explain import gone_word, manual_release_hint
+from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
@@ -20,6 +20,8 @@ def kind_of_holder(session: Session, seat: str, held: Tenure, recorded: Kind | N
 
     A service starts even if it fails to record its use (`roles/run/use.py`), so its node's report counts too.
     """
+    if held.forbids_take_over:  # only a lock marks its term like this
+        return Kind.LOCK
     if recorded is Kind.SERVICE:
         return Kind.SERVICE
     role, _ = split_seat(seat)
@@ -32,11 +34,11 @@ def kind_of_holder(session: Session, seat: str, held: Tenure, recorded: Kind | N
     return recorded or Kind.LOCK
 
 
-def describe_gone_holder(session: Session, seat: str, held: Tenure) -> str:
+def describe_gone_holder(session: Session, held: Tenure) -> str:
     """Return why a lock must be waited for although its holder is gone, or "" if Serf shows it as alive."""
     gone = gone_word(held, session.last_members)
     if gone and held.forbids_take_over:
-        return f"{held.holder} holds it{gone}; {manual_release_hint(seat, held)}"
+        return f"{held.holder} holds it{gone}, and it does not fail over (see `polity status`)"
     return gone and f"{held.holder} holds it{gone}, but its lease has not expired yet"
 
 

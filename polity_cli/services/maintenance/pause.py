@@ -258,7 +258,7 @@ class Pause:
         kind = kind_of_holder(session, seat, held, recorded)
         if kind is Kind.SERVICE:
             return None
-        if gone := describe_gone_holder(session, seat, held):
+        if gone := describe_gone_holder(session, held):
             text = f"{seat} is not paused: {gone}"
         elif kind is Kind.LOCK:
             text += f", {LOCK_MAY_FINISH}. {HOW_TO_MARK_A_SERVER}"

@@ -142,14 +142,15 @@ def test_nobody_waits_long_for_a_job_that_died_before_its_first_lease(order, dea
 @pytest.mark.parametrize(
     "order", [drain_of("n0", 30.0, node="n2"), pause_of(LOCK, 30.0)], ids=["drain", "pause"]
 )
-def test_only_force_takes_a_dead_nodes_lock_that_forbids_a_take_over(order, monkeypatch) -> None:
+@pytest.mark.parametrize("waiters", [(), (service("n1", 2.0, role=LOCK),)], ids=["alone", "a service waits"])
+def test_only_force_takes_a_dead_nodes_lock_that_forbids_a_take_over(order, waiters, monkeypatch) -> None:
     holder = lock("n0", 1.0, 60.0, takes_over=False, forbids_take_over=True)
 
     def operator_of(order):
         death = Incident(5.0, "n0", Kind.CRASH), Incident(10.0, "n0", Kind.REPORT_FAILED)
-        return simulate(script_of(holder, *death, order)).operators[0]
+        return simulate(script_of(holder, *waiters, *death, order)).operators[0]
 
-    assert "has --no-take-over" in str(operator_of(order).error)
+    assert "does not fail over" in str(operator_of(order).error)
     assert operator_of(order._replace(force=True)).has_succeeded
     monkeypatch.setattr(RunSpec, "mark", b"")
     assert operator_of(order).has_succeeded
