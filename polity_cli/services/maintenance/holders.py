@@ -38,7 +38,7 @@ def describe_gone_holder(session: Session, held: Tenure) -> str:
     """Return why a lock must be waited for although its holder is gone, or "" if Serf shows it as alive."""
     gone = gone_word(held, session.last_members)
     if gone and held.forbids_take_over:
-        return f"{held.holder} holds it{gone}, and it does not fail over (see `polity status`)"
+        return f"{held.holder} holds it{gone}, but this lock does not fail over (see `polity status`)"
     return gone and f"{held.holder} holds it{gone}, but its lease has not expired yet"
 
 
