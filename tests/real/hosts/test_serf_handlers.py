@@ -315,7 +315,7 @@ def test_a_deployment_whose_node_dies_runs_again_only_with_a_new_id(site_of):
 
 @pytest.mark.release
 @pytest.mark.timeout(600)
-def test_stopping_a_deployments_unit_stops_its_processes_but_no_earlier_daemon(site_of):
+def test_stopping_a_deployments_unit_stops_its_script_but_no_daemon(site_of):
     site = site_of(3)
     cluster = Cluster(site, SerfAsRoot())
     db1, *others = site.hosts
@@ -326,7 +326,8 @@ def test_stopping_a_deployments_unit_stops_its_processes_but_no_earlier_daemon(s
     cluster.wait(lambda: cluster.daemons_running() == [True, True], "the second daemon")
     db1.do("systemctl stop 'deploy-*'")
     cluster.wait_until_idle()
-    assert cluster.daemons_running() == [True, False]
+    assert db1.run("pgrep -f '[r]un-deploy'").stdout == ""
+    assert cluster.daemons_running() == [True, True]  # because of --leave-running
     assert re.search(r"2\.2 .*was interrupted", db1.run("HOME=/var/root polity slots deploy").stdout)
 
 
