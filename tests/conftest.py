@@ -139,8 +139,11 @@ _LONGEST = frozenset(
         "real/hosts/test_one_connection.py",
         "real/hosts/test_rejoining.py",
         "real/hosts/test_service.py",
+        "real/hosts/test_stopped_upgrade.py",
         "real/hosts/test_upgrade.py",
         "real/cluster/test_run.py",
+        "real/samples/test_playbook.py",
+        "real/samples/test_reboot.py",
     )
 )
 """Files that keep a process busy for minutes. If they started late, the others would wait for them."""
