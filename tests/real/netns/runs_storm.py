@@ -46,7 +46,7 @@ POSTS = {"job": ("n1", "n2", "n3"), "chore": ("n3", "n4", "n5")}
 PERIODS_S = {"hourly": 20.0, "nightly": 50.0}
 """No fault lasts so long, so each node is up at some time of each slot."""
 BOUNDS = ("--check", "0.5", "--grace", "3", "--kill-grace", "1")
-SHORT_LEASE = ("--service", "--lease", "2")
+SHORT_LEASE = ("--lease", "2")
 OLD_NODE = "n2"
 """Its agent and its runs are those of the latest release."""
 OLD_RUNS_NODE = "n5"
@@ -334,11 +334,13 @@ def runs_storm(
     env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
     env |= stallable(folder)
     releases = [exported(LATEST, folder)] if take_over else []
-    bounds = SHORT_LEASE if take_over else BOUNDS
+    bounds = ("--service", *SHORT_LEASE) if take_over else BOUNDS
+    # COMPAT: 0.12.0 has no --service, and infers it from --wait with a lease.
+    bounds_on = {OLD_NODE: BOUNDS, OLD_RUNS_NODE: SHORT_LEASE} if take_over else {}
     with (
         NetCluster(5, env=env, serf_config=hooks.SERF_CONFIG) as cluster,
         ExitStack() as disks,
-        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on={OLD_NODE: BOUNDS}) as runs,
+        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on=bounds_on) as runs,
     ):
         for node in cluster.nodes:
             disks.enter_context(small_disk(node))
