@@ -5,7 +5,7 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
+import sysconfig
 import tempfile
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +19,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
 from tests.real.cluster.commands import bootstrapped
 from tests.support.needs import demand
+from tests.support.releases import ROOT
 
 pytestmark = pytest.mark.slow
 
@@ -32,8 +33,8 @@ _LIMIT_S = 60
 class Uwsgi:
     """A server on n1."""
 
-    def __init__(self, node, role, folder, children):
-        self._node, self._role, self._children = node, role, children
+    def __init__(self, node, role, folder, children, home):
+        self._node, self._role, self._children, self._home = node, role, children, home
         self._address, self.log = str(folder / "socket"), folder / "log"
         self.log.touch()
 
@@ -41,7 +42,7 @@ class Uwsgi:
         argv = ["uwsgi_python3", "--need-app", "--http-socket", self._address, "--wsgi-file", str(APP)]
         env = self._node.env | {"TEST_LOAD": load, "TEST_ROLE": self._role}
         with self.log.open("a") as log:
-            self._children.spawn([*argv, "-H", sys.prefix, *options], env=env, stdout=log, stderr=log)
+            self._children.spawn([*argv, "-H", self._home, *options], env=env, stdout=log, stderr=log)
         wait_for(lambda: "spawned uWSGI worker" in self.log.read_text(), _LIMIT_S, "uWSGI to start")
 
     def run(self, code):
@@ -53,12 +54,19 @@ class Uwsgi:
             return b"".join(iter(lambda: connection.recv(4096), b"")).decode().partition("\r\n\r\n")[2]
 
 
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    """An environment for the system's Python, which uWSGI embeds. It borrows the libraries of the tests."""
+    folder = tmp_path_factory.mktemp("home")
+    subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", folder], check=True)
+    (packages,) = folder.glob("lib/python*/site-packages")
+    (packages / "polity.pth").write_text(f"{ROOT}\n{sysconfig.get_path('purelib')}\n")
+    return str(folder)
+
+
 @pytest.fixture
 def nodes(shared_cluster):
     demand(None if shutil.which("uwsgi_python3") else "there is no uWSGI; `scripts/setup --all` installs it")
-    version = subprocess.check_output(["/usr/bin/python3", "-c", "import sys; print(sys.version_info[:2])"])
-    if version.decode().strip() != str(sys.version_info[:2]):
-        pytest.skip("uWSGI embeds the system's Python, which cannot use this environment")
     return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
@@ -68,9 +76,9 @@ def role():
 
 
 @pytest.fixture
-def server(nodes, role):
+def server(nodes, role, home):
     with tempfile.TemporaryDirectory() as folder, closing(Children()) as children:  # short, for the socket
-        server = Uwsgi(nodes["n1"], role, Path(folder), children)
+        server = Uwsgi(nodes["n1"], role, Path(folder), children, home)
         yield server
         print(server.log.read_text())
 
