@@ -20,7 +20,7 @@ def run(tmp_path):
     programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
     programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
-    programs["micromamba"] = 'mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
+    programs["micromamba"] = 'echo "ran install $8"; mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
     programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
     for name, text in programs.items():
         path = tmp_path / name
@@ -31,7 +31,8 @@ def run(tmp_path):
     (tmp_path / "build").mkdir()
     (tmp_path / "build/ci-passed").write_text("earlier\ntested\n")
     (tmp_path / "docs/reference").mkdir(parents=True)
-    for name in ("scripts/release", "scripts/soak", "scripts/help.sh", "polity_cli/version.py"):
+    scripts = ("scripts/release", "scripts/soak", "scripts/help.sh")
+    for name in (*scripts, "polity_cli/version.py", "pyproject.toml"):
         shutil.copy(ROOT / name, tmp_path / name)
 
     def run_script(name, *arguments, **env):
@@ -51,9 +52,12 @@ def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
     assert len(events & catalogue.NAMES.keys()) == 3
 
 
-def test_the_python_step_runs_the_quick_tests_with_the_interpreter_that_it_has_installed(run):
+def test_the_python_step_runs_the_quick_tests_with_the_oldest_and_the_newest_python(run):
     code, commands, _ = run("release", "python")
-    assert (code, commands[-2:]) == (0, [f"with {commands[0].split()[0]}", "scripts/test"])
+    assert code == 0
+    for package, steps in ("python=3.11", commands[:5]), ("python", commands[5:]):
+        installed = steps[1].split()[0]
+        assert [steps[0], *steps[-2:]] == [f"install {package}", f"with {installed}", "scripts/test"]
     assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 

@@ -19,6 +19,7 @@ def clone(tmp_path, monkeypatch):
     """A copy of the scripts, on a machine where every installation is recorded and fails."""
     for folder in ("scripts", ".ci"):
         shutil.copytree(ROOT / folder, tmp_path / folder)
+    shutil.copy(ROOT / ".python-version", tmp_path)
     stand_in(tmp_path / "apt-get", f'echo "$*" >>{tmp_path}/installed; [ "$2" = update ]')
     stand_in(tmp_path / "id", "echo 0")
     stand_in(tmp_path / "serf", "")
@@ -52,6 +53,15 @@ def test_help_changes_nothing(clone, line):
     done = run(clone, f"{line} --help")
     assert (done.returncode, done.stderr, set(clone.rglob("*"))) == (0, "", files)
     assert len(done.stdout.split()) > 10
+
+
+def test_setup_prefers_the_python_of_the_version_file_and_needs_no_link_to_it(clone):
+    (clone / ".python-version").write_text("3.99\n")
+    (clone / "pyproject.toml").touch()
+    stand_in(clone / "python3.99", f'case "$2" in *realpath*) echo {clone}/real; esac')
+    stand_in(clone / "real", 'echo "$*" >>calls')
+    run(clone, "scripts/setup", PIP_NO_INDEX="1")
+    assert "-m venv .venv" in (clone / "calls").read_text().splitlines()
 
 
 def test_a_benchmark_installs_only_its_missing_packages(clone, monkeypatch):
