@@ -93,7 +93,15 @@ def restart_agent(node, number):
     if number != signal.SIGHUP:
         wait_for(lambda: node.voter_pid is None, 30, "the agent to end")
         node.start_voter()
-    wait_for(lambda: node.voter_log.read_text().count(words) > starts, 30, "the agent to vote again")
+
+    def votes_again():
+        # Serf crashes if the agent is killed while a hook runs, which a single late heartbeat can cause.
+        if number == signal.SIGKILL and node.serf_pid is None:
+            assert "send on closed channel" in node.log_tail(), node.log_tail()
+            node.start()  # as systemd does
+        return node.voter_log.read_text().count(words) > starts
+
+    wait_for(votes_again, 30, "the agent to vote again")
 
 
 def test_seats_and_another_users_hold_survive_stalled_disks_and_a_seat_then_fails_over(nodes, tmp_path):
@@ -127,7 +135,6 @@ def test_a_service_survives_stopped_reloaded_or_killed_agents_even_alongside_a_h
     with service(n1, "restarts", tmp_path / "n1") as holder:
         pid_in(tmp_path / "n1")
         with service(n2, "restarts", tmp_path / "n2") as waiter:
-            # KILL comes while no queries travel, because a Serf with a hook crashes if it delivers one then.
             wait_for_heartbeats(nodes, "restarts")
             for node, number in ((n2, signal.SIGKILL), (n1, signal.SIGHUP), (n3, signal.SIGTERM)):
                 restart_agent(node, number)
