@@ -1,5 +1,6 @@
 """The current version continues from the state that a released version has stored."""
 
+import os
 import signal
 from contextlib import closing
 
@@ -22,6 +23,8 @@ from tests.support.releases import (
 pytestmark = pytest.mark.slow
 WITH_USES = [*(pytest.param(release, marks=pytest.mark.release) for release in RELEASES[5:-1]), LATEST]
 """The first five snapshots record no uses of roles, and send no heartbeats."""
+PIDFD_OPEN = "import ctypes, os; os.pidfd_open = lambda pid, *_: ctypes.CDLL(None).syscall(434, pid, 0)"
+"""The first snapshot needs this function, which some builds of Python lack."""
 
 
 def do(node, *words, code=OK):
@@ -42,7 +45,10 @@ def upgrade(node, release, tmp_path):
     node.kill_voter()
     for path in ledger_files(node):
         path.unlink()
-    install(node, exported(release, tmp_path))
+    source = exported(release, tmp_path)
+    if not hasattr(os, "pidfd_open"):
+        (source / "sitecustomize.py").write_text(PIDFD_OPEN)
+    install(node, source)
     do(node, "found", "--expect", "1", "--min-votes", "1", "--wait")
 
     def start_current_version():
