@@ -19,6 +19,7 @@ with suppress(ImportError):  # `polity_cli.testing` runs on any system
 
 _PR_SET_PDEATHSIG = 1
 _PR_SET_CHILD_SUBREAPER = 36
+_SYS_PIDFD_OPEN = 434
 _GONE_OR_HIDDEN = (FileNotFoundError, ProcessLookupError, PermissionError)
 """The process has exited, or /proc hides it from this user (`hidepid`, systemd's `ProtectProc=`)."""
 EXIT_POLL_S = 0.005
@@ -41,6 +42,17 @@ def die_with_parent(parent: int) -> None:
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != parent:
         os._exit(1)  # the parent was killed before prctl took effect
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a descriptor that becomes readable when the process has ended. Raises OSError.
+
+    Some builds of Python, like conda's, lack `os.pidfd_open`.
+    """
+    fd: int = ctypes.CDLL(None, use_errno=True).syscall(_SYS_PIDFD_OPEN, pid, 0)
+    if fd < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return fd
 
 
 def can_be_found() -> bool:

@@ -32,7 +32,7 @@ from typing import NoReturn
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.main import main
 from polity_cli.devcluster import DevNode
-from tests.support.pidfd import pidfd_open
+from polity_cli.system.processes import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 _REQUEST_BYTES = 1 << 18

@@ -9,10 +9,9 @@ from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.roles.failover.service import FailoverService
-from polity_cli.system.processes import children
+from polity_cli.system.processes import children, pidfd_open
 from polity_cli.system.stop import Stop
 from tests.proofs.simulator.calls import elect, recall
-from tests.support.pidfd import pidfd_open
 
 _ACTIONS = {Verdict.TRANSFERRED: "take from {} {}", Verdict.RECALLED: "recall {} {}", Verdict.WON: "elect n2"}
 

@@ -43,8 +43,8 @@ class RunningCommand:
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
         self.exit_pidfd: int | None = None
         """Becomes readable when the first process has ended. None where a container forbids this."""
-        with suppress(OSError, AttributeError):  # some builds of Python, like conda's, lack it
-            self.exit_pidfd = os.pidfd_open(pid)
+        with suppress(OSError):
+            self.exit_pidfd = processes.pidfd_open(pid)
         self.sent_s: dict[int, float] = {}
         """When each signal was last sent to the group, by `signal` or by the terminal."""
         self._forwarded_s: dict[int, float] = {}

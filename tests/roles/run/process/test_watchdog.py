@@ -7,6 +7,7 @@ import os
 import resource
 import signal
 import socket
+import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -15,6 +16,7 @@ from unittest.mock import Mock
 import pytest
 
 from polity_cli.roles.run.process import watchdog
+from polity_cli.roles.run.process.command import RunningCommand
 from polity_cli.roles.run.process.watchdog import _wait_for
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.processes import is_running
@@ -186,13 +188,22 @@ def test_a_child_that_exits_soon_after_the_command_may_finish(start: Start, tmp_
     assert written(tmp_path / "written").strip() == "all"
 
 
-@pytest.mark.parametrize(
-    "how", ["os.pidfd_open = lambda *_: os.stat('/none')", "vars(os).pop('pidfd_open', 0)"]
-)
-def test_without_pidfd_open_the_watchdog_polls(start: Start, how: str) -> None:
-    """Some containers forbid pidfd_open(2), and some builds of Python lack it."""
+def test_an_exit_needs_no_polling_if_python_lacks_pidfd_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Polling would delay each release, and attribute a Ctrl-C just after the exit to the command."""
+    monkeypatch.delattr(os, "pidfd_open", raising=False)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        pidfd = RunningCommand(process.pid, Mock(), signal.SIGTERM, os.getsid(0)).exit_pidfd
+        assert not _wait_for([pidfd], 0)
+        process.stdin.close()
+        assert _wait_for([pidfd], TIMEOUT_S)
+        os.close(pidfd)
+
+
+def test_without_pidfd_open_the_watchdog_polls(start: Start) -> None:
+    """Some containers forbid pidfd_open(2)."""
     forbid = (
-        f"import os, runpy, sys; {how}; sys.argv = sys.argv[3:]; "
+        "import runpy, sys; from polity_cli.system import processes; processes._SYS_PIDFD_OPEN = -1; "
+        "sys.argv = sys.argv[3:]; "
         "runpy.run_module('tests.roles.run.process.watchdog_process', run_name='__main__')"
     )
     runner = start(*shell("timeout 60 sleep 50 & exit 7"), user=(sys.executable, "-c", forbid))
