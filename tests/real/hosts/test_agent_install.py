@@ -1,6 +1,7 @@
 """`polity agent --install` with real cron, systemd and pipx. `tests/agent/install/` has the details."""
 
 import json
+import os
 import re
 import shlex
 import shutil
@@ -275,7 +276,8 @@ def test_pipx_upgrades_the_previous_readmes_cluster_which_then_survives_a_power_
     for name, source in ("old", old), ("new", ROOT):
         wheels = [sys.executable, "-m", "pip", "wheel", "-q", "-w", site.shared / name]
         subprocess.run([*wheels, source, "pip", "setuptools", "wheel"], check=True)
-    pipx = "PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/{} pipx {} polity"
+    python = f"PIPX_DEFAULT_PYTHON={os.path.realpath(sys.executable)}"  # the wheels are for this Python
+    pipx = python + " PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/{} pipx {} polity"
     detach = "polity agent --vote --expect 3 --detach"
     for host in site.hosts:
         add_user(host)

@@ -1,5 +1,6 @@
 """The latest release is upgraded node by node, by Debian's package or pipx, and keeps working."""
 
+import os
 import shutil
 import socket
 import sys
@@ -21,7 +22,10 @@ from tests.support.needs import demand
 from tests.support.releases import LATEST
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # the tests build and download packages
-PIPX = "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/wheels pipx"
+PIPX = (
+    f"PIPX_DEFAULT_PYTHON={os.path.realpath(sys.executable)} "  # the wheels are for this Python
+    "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/wheels pipx"
+)
 ADDRESS = "10.0.0.100"
 SERVER = """import socket
 client, _ = socket.create_server(("", 7000)).accept()
