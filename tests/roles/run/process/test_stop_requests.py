@@ -63,7 +63,8 @@ def signals_for(monkeypatch):
         replace_source(monkeypatch, boottime_s=lambda: script.now_s)
         monkeypatch.setattr(watchdog, "_wait_for", wait)
         monkeypatch.setattr(watchdog, "launch", lambda *_: script)
-        monkeypatch.setattr(command, "processes", Mock(signal_group=script.receive, members=lambda _: [TOOL]))
+        processes = Mock(signal_group=script.receive, members=lambda _: [TOOL], pidfd_open=lambda _: None)
+        monkeypatch.setattr(command, "processes", processes)
         monkeypatch.setattr(command, "ignores_signal", lambda *_: ignores)
         with ours, theirs:
             ours.sendall(f"until {deadline_s}\ngo 7\n".encode())
