@@ -32,7 +32,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: ${{ matrix.python }}
-      # Without an environment, the scripts would create one with the distribution's Python.
+      # Without an environment, the scripts would create one with another Python.
       - run: python -m venv .venv
       - run: scripts/check
       # With CI=true, a test that needs root would fail instead of being skipped.
