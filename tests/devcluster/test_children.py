@@ -31,7 +31,7 @@ HANGING_HOOK = 'echo > "$POLITY_STATE_DIR/asked"; sleep 600'
 
 # A voter that hangs, a hook that hangs and a paused node: all kinds of processes that could be left.
 RUN = f"""
-import signal, subprocess, sys
+import signal, subprocess, sys, time
 from polity_cli.devcluster import DevCluster, wait_for
 # The process that runs the tests may ignore these, as a shell does for background jobs.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -46,8 +46,9 @@ with DevCluster(2, handler={HANGING_HOOK!r}) as cluster:
     print(cluster.folder, flush=True)
     if sys.argv[1] == "raise":
         raise ValueError("on purpose")
-    if sys.argv[1] != "return":
-        signal.pause()
+    # Python may not yet have run the handler of a signal that came during `print`, and `pause` would miss it.
+    while sys.argv[1] != "return":
+        time.sleep(0.05)
 """
 
 
