@@ -56,4 +56,4 @@ jobs:
       - run: sudo cp -r . /polity-ci
       - run: sudo CI=true /polity-ci/.ci/run
       - if: github.event.schedule == '23 2 * * 0'
-        run: sudo /polity-ci/scripts/release models seeds alone tests
+        run: sudo /polity-ci/scripts/release seeds alone tests

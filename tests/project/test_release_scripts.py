@@ -19,6 +19,7 @@ def run(tmp_path):
     """Run a copy of the scripts, with stand-ins for the programs that they call."""
     programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
+    programs["scripts/idle"] = '"$@"; [ "$0" != "$FAILS" ]'
     programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
     programs["micromamba"] = 'echo "ran install $8"; mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
     programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
@@ -93,9 +94,15 @@ def test_a_source_that_has_not_passed_ci_is_not_released(run):
 
 
 def test_a_release_repeats_no_test_of_ci_with_the_same_seeds(run):
-    commands = run("release", "models", "seeds", "alone", "tests")[1]
-    assert [" -m release and " in command for command in commands] == [True, False, True, True]
-    assert "-m seeded --first-seed 400" in commands[1]
+    commands = run("release", "seeds", "alone", "tests")[1]
+    assert [" -m release and " in command for command in commands] == [False, True, True, True]
+    assert "-m seeded --first-seed 400" in commands[0]
+
+
+@pytest.mark.parametrize("failing", ["scripts/test", "scripts/idle"], ids=["agents", "models"])
+def test_either_half_of_the_alone_step_fails_it_and_both_are_shown(run, failing):
+    code, (agents, models), _ = run("release", "alone", FAILS=failing)
+    assert (code, "release and alone" in agents, "tests/proofs/model" in models) == (1, True, True)
 
 
 def test_the_source_id_ignores_only_the_version_and_the_pages(tmp_path):
