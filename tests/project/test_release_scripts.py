@@ -56,9 +56,10 @@ def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
 def test_the_python_step_runs_the_quick_tests_with_the_oldest_and_the_newest_python(run):
     code, commands, _ = run("release", "python")
     assert code == 0
-    for package, steps in ("python=3.11", commands[:5]), ("python", commands[5:]):
+    for package, steps in ("python=3.11", commands[:7]), ("python", commands[7:]):
         installed = steps[1].split()[0]
-        assert [steps[0], *steps[-2:]] == [f"install {package}", f"with {installed}", "scripts/test"]
+        assert [steps[0], *steps[3:5]] == [f"install {package}", f"with {installed}", "scripts/test"]
+        assert steps[5:] == [f"with {installed}", "scripts/test -m slow tests/cli/test_voters.py"]
     assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 
