@@ -48,12 +48,17 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - name: Install the servers that scripts/setup leaves out under systemd
         run: |
           sudo apt-get -qq update
           sudo apt-get -qq install -y --no-install-recommends haproxy nginx openssh-server prometheus redis-server
       # Some tests run polity as other users, who cannot enter the home directory.
       - run: sudo cp -r . /polity-ci
+      # sudo resets PATH, so the scripts would not find this Python.
+      - run: sudo "$(command -v python)" -m venv /polity-ci/.venv
       - run: sudo CI=true /polity-ci/.ci/run
       - if: github.event.schedule == '23 2 * * 0'
         run: sudo /polity-ci/scripts/release seeds alone tests
