@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -173,13 +174,16 @@ def test_a_daemon_survives_only_an_interruption_with_the_option(
         assert (f"(process {daemon})" in (tmp_path / "log").read_text()) != is_spared
 
 
-def test_the_step_of_a_session_gets_the_stop_signal_once_its_leader_has_exited(start, role, tmp_path):
-    """As su(1) does, the command passes the signal only to the leader of the new session."""
+@pytest.mark.parametrize("command", ["sh su", "sh -c 'sh su; true'"], ids=["su", "su in a script"])
+def test_the_step_of_a_session_gets_the_stop_signal_once_its_leader_has_exited(
+    start, role, tmp_path, command
+):
+    """An interrupted su(1) waits, kills only the leader of its new session, and exits at once."""
     (tmp_path / "step").write_text(
         "trap 'touch cleaned; exit' TERM; echo $$ >child; while :; do sleep 0.1; done"
     )
-    script = "trap 'sleep 1; kill $!' TERM; setsid sh -c 'sh step; true' & wait"
-    process = start("run", role, "--leave-running", "--kill-grace", "20", "sh", "-c", script)
+    (tmp_path / "su").write_text("trap 'sleep 1; kill -KILL $!' TERM; setsid sh -c 'sh step; true' & wait")
+    process = start("run", role, "--leave-running", "--kill-grace", "20", *shlex.split(command))
     pid_in(tmp_path / "child")
     process.terminate()
     process.wait(TIMEOUT_S)

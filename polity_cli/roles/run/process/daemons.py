@@ -49,11 +49,13 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
 def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
     """Return the sessions whose leader has exited, and left unfinished processes.
 
-    A daemon leads its session. One that forks twice does not, but it detaches its standard streams.
+    A daemon leads its session. One that forks twice does not, but it detaches its standard streams. A killed
+    leader counts as exited, because an interrupted `su` kills it and then exits without waiting.
     """
-    return {
-        session for pid, session in session_of.items() if session not in session_of and _may_be_attached(pid)
+    led = {
+        pid for pid, session in session_of.items() if pid == session and not processes.is_being_killed(pid)
     }
+    return {session for pid, session in session_of.items() if session not in led and _may_be_attached(pid)}
 
 
 def _may_be_attached(pid: int) -> bool:

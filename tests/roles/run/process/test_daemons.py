@@ -27,3 +27,15 @@ def test_a_process_that_cannot_be_inspected_is_no_daemon(detached, monkeypatch):
 
     monkeypatch.setattr(os, "readlink", refuse)
     assert without_daemons([detached], [os.getsid(0)]) == [detached]
+
+
+def test_a_step_is_no_daemon_once_the_leader_of_its_session_has_been_killed():
+    command = ["sh", "-c", "sleep 600 & echo $!; wait"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as leader:
+        try:
+            step = int(leader.stdout.readline())
+            assert without_daemons([leader.pid, step], [os.getsid(0)]) == []
+            os.kill(leader.pid, signal.SIGKILL)  # it keeps its session until it is reaped
+            assert step in without_daemons([leader.pid, step], [os.getsid(0)])
+        finally:
+            os.killpg(leader.pid, signal.SIGKILL)
