@@ -178,7 +178,7 @@ def test_a_daemon_survives_only_an_interruption_with_the_option(
 def test_the_step_of_a_session_gets_the_stop_signal_once_its_leader_has_exited(
     start, role, tmp_path, command
 ):
-    """An interrupted su(1) waits, kills only the leader of its new session, and exits at once."""
+    """Like an interrupted su(1), the wrapper waits, kills only the leader of its new session, and exits."""
     (tmp_path / "step").write_text(
         "trap 'touch cleaned; exit' TERM; echo $$ >child; while :; do sleep 0.1; done"
     )
@@ -188,6 +188,25 @@ def test_the_step_of_a_session_gets_the_stop_signal_once_its_leader_has_exited(
     process.terminate()
     process.wait(TIMEOUT_S)
     assert (tmp_path / "cleaned").exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use su without a password")
+@pytest.mark.parametrize("cause", ["SIGTERM", "SIGKILL"])
+@pytest.mark.parametrize(
+    ("prefix", "grace"), [("exec", "20"), ("", "1")], ids=["su exits first", "su is killed"]
+)
+def test_a_silent_step_under_su_is_no_daemon(start, role, tmp_path, cause, prefix, grace):
+    """A daemon that itself runs under su still is one."""
+    (tmp_path / "step").write_text("echo $$ >$1; exec sleep 600")
+    tmp_path.chmod(0o777)
+    su = "su nobody --shell /bin/sh --command"  # for root, it would start no session
+    step = "trap : TERM; sh step child </dev/null >/dev/null 2>&1; true"
+    script = f"setsid {su} 'sh step daemon' & {prefix} {su} '{step}'; true"
+    process = start("run", role, "--leave-running", "--kill-grace", grace, "sh", "-c", script)
+    child, daemon = pid_in(tmp_path / "child"), pid_in(tmp_path / "daemon")
+    process.send_signal(signal.Signals[cause])
+    assert start("run", role, "--wait", "true").wait(TIMEOUT_S) == 0
+    assert (is_running(child), is_running(daemon)) == (False, True)
 
 
 @pytest.mark.parametrize(("cause", "is_spared"), [("SIGTERM", True), ("recall", False)])

@@ -831,6 +831,17 @@ def test_killing_the_whole_job_stops_its_daemons_and_releases_the_role(start, no
     assert ask(node, "who", role).code == VACANT
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use su without a password")
+def test_ctrl_c_stops_a_silent_step_under_su_despite_leave_running(start):
+    silent = "trap : TERM; sh step </dev/null >/dev/null 2>&1; true"
+    su = f"su nobody --shell /bin/sh --command '{silent}'"
+    runbook = start(f"chmod 777 .; {POLITY} run $role --leave-running -- {su}", WORKS)
+    step = runbook.wait_for_step()
+    runbook.send(CTRL_C)
+    runbook.result()
+    assert not is_running(step)
+
+
 @pytest.mark.parametrize(("prefix", "status"), [("", "SIGINT"), ("setsid -w", "SIGTERM")])
 def test_a_process_left_running_gets_later_keys_unless_polity_has_its_own_session(start, prefix, status):
     line = f"{prefix} {POLITY} run $role --leave-running -- sh step; echo Next; read _"

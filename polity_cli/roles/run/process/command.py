@@ -6,7 +6,7 @@ from collections.abc import Collection
 from contextlib import suppress
 from math import inf
 
-from polity_cli.roles.run.process.daemons import without_daemons
+from polity_cli.roles.run.process.daemons import with_su_sessions, without_daemons
 from polity_cli.roles.run.process.parent_death import ParentDeathSignal
 from polity_cli.system import processes, signals
 from polity_cli.system.clock import boottime_s
@@ -38,7 +38,7 @@ class RunningCommand:
 
     def __init__(self, pid: int, parent_death: ParentDeathSignal, stop_signal: int, session: int) -> None:
         self.pid = pid
-        self._sessions = session, pid  # the first process may start a session of its own
+        self._sessions = {session, pid}  # the first process may start a session of its own
         self._stop_signal = stop_signal
         self._parent_death = parent_death  # if it were dropped, the kernel would kill the command
         self.exit_pidfd: int | None = None
@@ -99,6 +99,10 @@ class RunningCommand:
         # A process may have started another one and ended during the search, which a daemon hides.
         adopted = filter(processes.is_running, set(processes.children(os.getpid())) - {self.pid})
         return without_daemons({*running, *adopted}, self._sessions)
+
+    def note_su_sessions(self) -> None:
+        """Count the sessions of any running `su` as the command's own, also after it has exited."""
+        self._sessions = with_su_sessions(os.getpid(), self._sessions)
 
     def resume_after_tstp(self) -> None:
         """Undo SIGTSTP. No shell would resume this group, so it would hold the role while idle."""

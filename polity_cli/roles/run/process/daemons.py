@@ -8,7 +8,8 @@ starts its ProxyCommand or ProxyJump before the master detaches, so the proxy st
 long as the master runs.
 
 `su -c`, `runuser -c` and, on a terminal, `sudo` start a new session, so their background processes are
-outside the command's session without being daemons. `_unfinished_sessions` recognizes them.
+outside the command's session without being daemons. `with_su_sessions` recognizes them while such a
+program runs, and `_unfinished_sessions` afterwards.
 """
 
 import os
@@ -18,6 +19,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.system import processes
+from polity_cli.system.process_stat import has_name
+
+_SU_PROGRAMS = (b"su", b"runuser", b"sudo")
 
 
 class _PipeEnd(NamedTuple):
@@ -44,6 +48,20 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     proxies = [pid for pid in in_session if _is_proxy(pid, ends_of_daemons)]
     helpers = {pid for proxy in proxies for pid in processes.family(proxy)}
     return [pid for pid in in_session if pid not in helpers]
+
+
+def with_su_sessions(subreaper: int, sessions: Collection[int]) -> set[int]:
+    """Return the command's `sessions`, and those that `su`, `runuser` or `sudo` has started from them.
+
+    A session has the ID of its first process. Those that a daemon has started are left out.
+    """
+    own = set(sessions)
+    for child in processes.children(subreaper):
+        for pid in processes.family(child, lambda member: processes.session_of(member) in own):
+            if any(has_name(pid, name) for name in _SU_PROGRAMS):
+                # Only the latest child is its own. Others come from a shell that has executed it.
+                own.update(list(processes.children(pid))[-1:])
+    return own
 
 
 def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:

@@ -314,6 +314,11 @@ class _CommandWatchdog:
         if self._assignment.leaves_running:
             self._unspared |= first_names(os.getpid(), excluded={command.pid})
 
+    def _note_su_sessions(self, command: RunningCommand) -> None:
+        """Keep `leaves_running` from sparing a step under su(1), which later looks like a daemon."""
+        if self._assignment.leaves_running:
+            command.note_su_sessions()
+
     def _report_unspared(self) -> None:
         """Report the processes that were stopped despite `leaves_running`. This must not delay their stop."""
         names = [name for pid, name in self._unspared.items() if not processes.is_running(pid)]
@@ -428,6 +433,7 @@ class _CommandWatchdog:
         cleaned_up_at_s = started_s + self._assignment.kill_grace_s / 2
         was_signalled = False
         passed_over: set[int] = set()
+        self._note_su_sessions(command)
         while not self._is_done:
             found = self._find_processes(command)
             running, spared, search_s = found
@@ -455,7 +461,7 @@ class _CommandWatchdog:
                 self._send_stop_signal(command, found, command.unfinished(running) if may_cut else [])
                 was_signalled = True
                 passed_over = spared
-            else:  # a step under su(1) looks like a daemon until the leader of its session has exited
+            else:  # a step in another session looks like a daemon until the session's leader has exited
                 processes.signal_all(passed_over.intersection(running), self._assignment.stop_signal)
                 passed_over.difference_update(running)
             self._wait_for_end(command, delay_s)
@@ -528,6 +534,7 @@ class _CommandWatchdog:
             elif order == WatchdogOrder.SYNCED:
                 self._is_exit_seen = True
             elif order in _TERMINAL_ORDERS and isinstance(command, SharedGroupCommand):
+                self._note_su_sessions(command)
                 command.on_terminal_signal(int(rest[0]), is_delivered=order == WatchdogOrder.DELIVERED)
                 if int(rest[0]) == signal.SIGINT and self._is_exit_seen:
                     self._report(WatchdogEvent.INTERRUPTED)
@@ -536,6 +543,7 @@ class _CommandWatchdog:
         if number == signal.SIGINT and command.has_ended():
             self._report(WatchdogEvent.INTERRUPTED)
         if number in STOP_SIGNALS:
+            self._note_su_sessions(command)
             self._note_unspared(command)
         if not command.signal(number):
             self._report(WatchdogEvent.REFUSED, number)
