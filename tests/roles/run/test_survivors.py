@@ -17,7 +17,7 @@ from polity_cli.devcluster import wait_for
 from polity_cli.roles.run.releasing import survivors
 from polity_cli.roles.run.run_locks import lock_run
 from polity_cli.system.process_stat import stat_field
-from polity_cli.system.processes import is_running, state_of
+from polity_cli.system.processes import is_being_killed, is_running, state_of
 from tests.proofs.simulator.source import replace_source
 from tests.real.cluster.runs import pid_in
 from tests.roles.run.process.watchdogs import written
@@ -106,7 +106,8 @@ def test_a_step_gets_one_sigterm_and_its_script_stays_suspended_until_it_exits(r
     assert state_of(script) == "T"
     run.finish()
     assert (run.folder / "signals").read_text() == "TERM\n"
-    assert not is_running(script)
+    # The search loses a killed process with its memory, which is before it has finished exiting.
+    assert is_being_killed(script) or not is_running(script)
 
 
 def test_a_process_that_outlives_its_sudo_keeps_the_role(run):
