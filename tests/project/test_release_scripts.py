@@ -21,7 +21,7 @@ def run(tmp_path):
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
     programs["scripts/idle"] = '"$@"; [ "$0" != "$FAILS" ]'
     programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
-    programs["micromamba"] = 'echo "ran install $8"; mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
+    programs["micromamba"] = 'echo "ran $1 ${8:-$6}"; mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
     programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
     for name, text in programs.items():
         path = tmp_path / name
@@ -56,10 +56,11 @@ def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
 def test_the_python_step_runs_the_quick_tests_with_the_oldest_and_the_newest_python(run):
     code, commands, _ = run("release", "python")
     assert code == 0
-    for package, steps in ("python=3.11", commands[:7]), ("python", commands[7:]):
-        installed = steps[1].split()[0]
-        assert [steps[0], *steps[3:5]] == [f"install {package}", f"with {installed}", "scripts/test"]
-        assert steps[5:] == [f"with {installed}", "scripts/test -m slow tests/cli/test_voters.py"]
+    for package, steps in ("python=3.11", commands[:8]), ("python", commands[8:]):
+        installed = steps[2].split()[0]
+        assert steps[:2] == [f"create {package}", "remove setuptools"]
+        assert steps[4:6] == [f"with {installed}", "scripts/test"]
+        assert steps[6:] == [f"with {installed}", "scripts/test -m slow tests/cli/test_voters.py"]
     assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 
