@@ -3,6 +3,7 @@
 import getpass
 import json
 import os
+import shlex
 import shutil
 import signal
 import socket
@@ -162,12 +163,26 @@ def test_a_lock_waits_for_the_processes_in_the_session_of_su(lock, tmp_path, scr
         ("sleep 600 &", "--linger 0.2 --slot-id 1", 121),
         (DAEMON, "--linger 600", 0),
         ('setsid sh -c "sleep 600 &" </dev/null &>/dev/null', "--linger 600", 0),
+        ('setsid -f sh -c "sleep 600 &" </dev/null &>/dev/null; sleep 1', "--linger 600", 0),
     ],
 )
 def test_a_process_of_su_is_a_daemon_only_if_it_has_detached(lock, script, options, code):
     done = lock(f"{SU} '{script}'", *options.split())
     assert done.returncode == code, done
     assert (STOPS if code else SPARES) in done.stderr
+
+
+@needs_root
+@pytest.mark.parametrize("trap", ["-", ":", "'exit 1'"], ids=["dies", "is killed", "fails"])
+@pytest.mark.parametrize("rest", ["true", "sleep 1"], ids=["last step", "earlier step"])
+def test_a_lock_waits_for_a_silent_step_of_an_interrupted_su(lock, trap, rest):
+    """`timeout` interrupts su in the same way. The step is left in a session without a leader."""
+    shell = f"trap {trap} TERM; sleep 600 >/dev/null & echo; exec >/dev/null; wait; wait"
+    su = f"{SU} {shlex.quote(shell)} </dev/null 2>/dev/null"
+    is_waiting = "grep -q '^State:.S' /proc/$!/status"  # before that, su does not handle the signal
+    script = f"exec 3< <(exec {su}); read -u 3; until {is_waiting}; do :; done; kill $!; wait $!; {rest}"
+    done = lock(script, "--linger", "0.2")
+    assert (done.returncode, STOPS in done.stderr, SPARES in done.stderr) == (121, True, False), done
 
 
 @needs_root

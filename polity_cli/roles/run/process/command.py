@@ -192,13 +192,18 @@ class RunningCommand:
         processes.kill_descendants(os.getpid())
 
     def reap_orphans(self) -> None:
-        """Reap the adopted processes that have ended."""
+        """Reap the adopted processes that have ended.
+
+        If one has led a session and has failed, the rest of that session is unfinished work. An interrupted
+        `su` leaves its shell like that, whereas a daemon that forks twice exits with status 0.
+        """
         with suppress(ChildProcessError):
             if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
                 return  # much cheaper than reading /proc, which an idle watchdog would do at each wake-up
         for pid in processes.children(os.getpid()):
-            if pid != self.pid:
-                reap(pid)
+            is_leader = processes.session_of(pid) == pid
+            if pid != self.pid and reap(pid) and is_leader:
+                self._sessions.add(pid)
 
     def reap(self) -> int:
         """Reap everything that has ended, and return the first process's status, as waitpid(2) does.
@@ -286,7 +291,8 @@ def is_stopped(child: int) -> bool:
     return False
 
 
-def reap(child: int) -> None:
-    """Reap a child if it has ended."""
+def reap(child: int) -> int:
+    """Reap a child if it has ended, and return its status, as waitpid(2) does. Otherwise, return 0."""
     with suppress(ChildProcessError):
-        os.waitpid(child, os.WNOHANG)
+        return os.waitpid(child, os.WNOHANG)[1]
+    return 0

@@ -67,13 +67,12 @@ def with_su_sessions(subreaper: int, sessions: Collection[int]) -> set[int]:
 def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
     """Return the sessions whose leader has exited, and left unfinished processes.
 
-    A daemon leads its session. One that forks twice does not, but it detaches its standard streams. A killed
-    leader counts as exited, because an interrupted `su` kills it and then exits without waiting.
+    A daemon leads its session. One that forks twice does not, but it detaches its standard streams. The
+    streams do not matter if the leader is being killed, as by an interrupted `su`, which then exits at once.
     """
-    led = {
-        pid for pid, session in session_of.items() if pid == session and not processes.is_being_killed(pid)
-    }
-    return {session for pid, session in session_of.items() if session not in led and _may_be_attached(pid)}
+    killed = filter(processes.is_being_killed, set(session_of.values()))
+    unled = {pid: session for pid, session in session_of.items() if session not in session_of}
+    return {*killed, *(session for pid, session in unled.items() if _may_be_attached(pid))}
 
 
 def _may_be_attached(pid: int) -> bool:

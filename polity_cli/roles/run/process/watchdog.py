@@ -389,6 +389,7 @@ class _CommandWatchdog:
         started_s = boottime_s()
         until_s = started_s + assignment.linger_s
         explain_at_s = started_s + _QUIET_LINGER_S if assignment.is_on_terminal and os.isatty(2) else inf
+        command.reap_orphans()
         while running := command.running():
             unfinished = command.unfinished(running)
             if not (unfinished or assignment.is_job):

@@ -30,12 +30,12 @@ def test_a_process_that_cannot_be_inspected_is_no_daemon(detached, monkeypatch):
 
 
 def test_a_step_is_no_daemon_once_the_leader_of_its_session_has_been_killed():
-    command = ["sh", "-c", "sleep 600 & echo $!; wait"]
+    command = ["sh", "-c", "exec 3>&1 <&- >&- 2>&-; sleep 600 & echo $! >&3; wait"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, start_new_session=True) as leader:
         try:
             step = int(leader.stdout.readline())
             assert without_daemons([leader.pid, step], [os.getsid(0)]) == []
             os.kill(leader.pid, signal.SIGKILL)  # it keeps its session until it is reaped
-            assert step in without_daemons([leader.pid, step], [os.getsid(0)])
+            assert without_daemons([step], [os.getsid(0)]) == [step]
         finally:
             os.killpg(leader.pid, signal.SIGKILL)
