@@ -71,8 +71,8 @@ def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
     streams do not matter if the leader is being killed, as by an interrupted `su`, which then exits at once.
     """
     killed = filter(processes.is_being_killed, set(session_of.values()))
-    unled = {pid: session for pid, session in session_of.items() if session not in session_of}
-    return {*killed, *(session for pid, session in unled.items() if _may_be_attached(pid))}
+    leaderless = {pid: session for pid, session in session_of.items() if session not in session_of}
+    return {*killed, *(session for pid, session in leaderless.items() if _may_be_attached(pid))}
 
 
 def _may_be_attached(pid: int) -> bool:

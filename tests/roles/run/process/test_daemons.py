@@ -36,6 +36,7 @@ def test_a_step_is_no_daemon_once_the_leader_of_its_session_has_been_killed():
             step = int(leader.stdout.readline())
             assert without_daemons([leader.pid, step], [os.getsid(0)]) == []
             os.kill(leader.pid, signal.SIGKILL)  # it keeps its session until it is reaped
+            assert step in without_daemons([leader.pid, step], [os.getsid(0)])
             assert without_daemons([step], [os.getsid(0)]) == [step]
         finally:
             os.killpg(leader.pid, signal.SIGKILL)
