@@ -21,16 +21,14 @@ class Hint(str):
     option: str
     without_option: str
 
-    def __new__(
-        cls, text: str, *, for_library: str = "", option: str = "", without_option: str = ""
-    ) -> "Hint":
+    def __new__(cls, text: str, *, for_library: str = "", option: str = "", without_option: str = "") -> Hint:
         self = super().__new__(cls, text)
         self.for_library = for_library or text
         self.option = option
         self.without_option = without_option or text
         return self
 
-    def __add__(self, other: str) -> "Hint":
+    def __add__(self, other: str) -> Hint:
         end = other if isinstance(other, Hint) else Hint(other)
         return Hint(
             f"{self}{end}",
@@ -39,7 +37,7 @@ class Hint(str):
             without_option=self.without_option + end.without_option,
         )
 
-    def __radd__(self, other: str) -> "Hint":
+    def __radd__(self, other: str) -> Hint:
         return Hint(other) + self
 
 

@@ -1,7 +1,5 @@
 """Options of the test suite, its marks, and the order of its tests."""
 
-from __future__ import annotations
-
 import fcntl
 import gc
 import os

@@ -43,7 +43,7 @@ def main() -> NoReturn:
     reraise_dropped_interruptions()
     try:
         code = _run_command()
-    except (MemoryError, OSError, ImportError):  # too few resources even to print the first error
+    except MemoryError, OSError, ImportError:  # too few resources even to print the first error
         if sys.stderr is not None:
             os.write(2, b"polity: not enough memory, or too many open files\n")
         code = Unfit.exit_code

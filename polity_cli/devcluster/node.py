@@ -44,7 +44,7 @@ class DevNode:
         folder: Path,
         settings: Settings,
         children: Children,
-        peers: "Callable[[DevNode], Sequence[str]]",
+        peers: Callable[[DevNode], Sequence[str]],
     ) -> None:
         self.name = name
         self.bind_addr = bind_addr

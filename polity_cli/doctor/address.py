@@ -22,7 +22,7 @@ def configured_address(config: SerfConfig) -> tuple[str, int] | None:
     try:
         host, port = parse_address(config.text("bind"), GOSSIP_PORT)
         return None if ip_address(host).is_unspecified else (str(ip_address(host)), port)
-    except (BadInput, ValueError):
+    except BadInput, ValueError:
         return None
 
 

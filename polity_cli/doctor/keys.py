@@ -22,7 +22,7 @@ def check_keys(serf: SerfClient) -> Iterator[Finding]:
         return
     try:
         answer = serf.list_keys(timeout_s=_TIMEOUT_S)
-    except (SerfTimeout, SerfRequestError):
+    except SerfTimeout, SerfRequestError:
         yield Finding("keys", OK, "not compared, because a node did not answer in time")
         return
     if len(answer.keys) == 1:

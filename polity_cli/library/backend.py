@@ -43,7 +43,7 @@ class Backend:
         self._is_callers_serf = is_callers_serf
 
     @staticmethod
-    def open(given_settings: GivenSettings, serf: SerfClient | None) -> "Backend":
+    def open(given_settings: GivenSettings, serf: SerfClient | None) -> Backend:
         """Load the settings, without connecting yet.
 
         If `serf` is given, it selects the cluster instead of the configuration file.

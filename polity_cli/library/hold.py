@@ -68,9 +68,9 @@ The wait must be limited: in a signal handler, the release can block on a lock t
 holds.
 """
 
-_open_holds: "set[Hold]" = set()
+_open_holds: set[Hold] = set()
 """The holds that are asking for their role or holding it. This also keeps them from being collected."""
-_wait_lists: "weakref.WeakValueDictionary[Hashable, WaitList[Hold]]" = weakref.WeakValueDictionary()
+_wait_lists: weakref.WeakValueDictionary[Hashable, WaitList[Hold]] = weakref.WeakValueDictionary()
 
 
 class _ReasonFrontend(Frontend):
@@ -112,7 +112,7 @@ class Hold:
         *,
         kill: bool = False,
         log: Callable[[], logging.Logger] = lambda: logger,
-        new_hold: "Callable[[RunSpec], Hold] | None" = None,
+        new_hold: Callable[[RunSpec], Hold] | None = None,
     ) -> None:
         self._spec = spec
         self._key = client.settings.rpc_addr, client.settings.namespace, composed(spec.role)
@@ -305,7 +305,7 @@ class Hold:
         if self.lost.is_set() and (kind is None or (is_own and kind is asyncio.CancelledError)):
             raise self._role_lost_error() from error
 
-    def _check_can_enter(self, task: "asyncio.Task[object] | None") -> None:
+    def _check_can_enter(self, task: asyncio.Task[object] | None) -> None:
         """Raise BadInput if this hold was already used, or Busy if the caller would deadlock on itself."""
         check_for_fork()
         if self._thread is not None:
@@ -331,7 +331,7 @@ class Hold:
             kind = self._key, spec.seats, spec.slot, spec.takes_over, spec.is_service, bool(outer)
             self._wait_list = _wait_lists.setdefault(kind, self._wait_list)
 
-    def _encloses_caller(self, task: "asyncio.Task[object] | None") -> bool:
+    def _encloses_caller(self, task: asyncio.Task[object] | None) -> bool:
         """Return whether this hold encloses the calling thread or `task`, and cannot end while it waits."""
         if self._thread is not threading.current_thread() or self._is_releasing:
             return False
@@ -400,7 +400,7 @@ class Hold:
             raise why
         return why
 
-    def _begin(self, task: "asyncio.Task[object] | None") -> None:
+    def _begin(self, task: asyncio.Task[object] | None) -> None:
         self._thread, self._task, self._pid = threading.current_thread(), task, os.getpid()
         self._wait_list.add(self)
         if self._frontend.stop.is_set():
@@ -573,7 +573,7 @@ class Hold:
             # This comes last, so that a child that is forked earlier still closes its copy of the lock.
             _open_holds.discard(self)
 
-    def _cancel_soon(self, task: "asyncio.Task[object]") -> None:
+    def _cancel_soon(self, task: asyncio.Task[object]) -> None:
         def cancel() -> None:
             if self._is_in_block:
                 self._has_cancelled = task.cancel()

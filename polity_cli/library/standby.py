@@ -38,8 +38,8 @@ _STEADY_S = 60.0
 _SLOW_STOP_WARNING_S = 10.0
 """How long the work may take to stop before a warning is logged. This is the default of `kill_grace_s`."""
 
-_open_standbys: "set[Standby]" = set()
-_current_held: "contextvars.ContextVar[Held | None]" = contextvars.ContextVar("polity standby", default=None)
+_open_standbys: set[Standby] = set()
+_current_held: contextvars.ContextVar[Held | None] = contextvars.ContextVar("polity standby", default=None)
 """Set in the task of a standby's work, and so in the threads that the task awaits."""
 
 
@@ -208,7 +208,7 @@ class Standby:
         finally:
             timer.cancel()
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         return asyncio.wrap_future(self._ended).__await__()
 
     def __enter__(self) -> Self:
@@ -387,7 +387,7 @@ class Standby:
         )
         return delay_s
 
-    def _end_with_task(self, task: "asyncio.Task[None]") -> None:
+    def _end_with_task(self, task: asyncio.Task[None]) -> None:
         self._end(None if task.cancelled() else task.exception())
 
     def _end(self, error: BaseException | None) -> None:
@@ -536,5 +536,5 @@ try:
     # Python joins the threads of pools before it calls `atexit`, and they may wait for `held`. This hook runs
     # before that of the pools, because it is registered later.
     threading._register_atexit(_close_at_exit)  # type: ignore[attr-defined]
-except (AttributeError, RuntimeError):  # the hook is not public, and is refused once the exit has begun
+except AttributeError, RuntimeError:  # the hook is not public, and is refused once the exit has begun
     atexit.register(_close_at_exit)

@@ -80,7 +80,7 @@ class SerfConfig(NamedTuple):
         tags = {name: value or "" for table in tables for name, value in table.items()}
         return tags | {"role": role} if (role := self.text("role")) else tags
 
-    def without(self, *sources: str) -> "SerfConfig":
+    def without(self, *sources: str) -> SerfConfig:
         return self._replace(
             sources={name: rest for name, rest in self.sources.items() if name not in sources}
         )

@@ -221,7 +221,7 @@ class Connection:
         try:
             with waiting_for(f"the Serf agent at {self.addr}"):
                 self.request(call, request, timeout_s)
-        except (SerfUnreachable, SerfTimeout):
+        except SerfUnreachable, SerfTimeout:
             if not call.error:
                 raise
             # The header with the error has arrived, and only its body is missing.
@@ -463,7 +463,7 @@ def _unreachable_hint(addr: str) -> str:
 def _is_ipv6(host: str) -> bool:
     try:
         socket.inet_pton(socket.AF_INET6, host.partition("%")[0])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 

@@ -36,7 +36,7 @@ def follow(
     first_retry_s: float = 0.1,
     longest_retry_s: float = 5.0,
     tick_s: float = 0.25,
-) -> Generator[tuple[SerfClient, Event | None], None, None]:
+) -> Generator[tuple[SerfClient, Event | None]]:
     """Follow a Serf agent's events, and reconnect whenever the connection fails.
 
     Use the yielded client's `respond` method to answer a `QueryEvent`. Calls on that client may raise

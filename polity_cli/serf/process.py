@@ -80,7 +80,7 @@ def _rpc_socket(rpc_addr: str) -> _Socket | None:
     try:
         host, port = parse_address(rpc_addr)
         hosts = {address_info[4][0] for address_info in socket.getaddrinfo(host, port)}.union(ALL_ADDRESSES)
-    except (BadInput, OSError, UnicodeError):
+    except BadInput, OSError, UnicodeError:
         return None
     return next((sock for sock in _listening("tcp") if sock.port == port and sock.host in hosts), None)
 

@@ -24,7 +24,7 @@ class SerfAccess(NamedTuple):
     rpc_user: str | None = None
 
     @classmethod
-    def of(cls, rpc_addr: str | None, rpc_auth_file: str | None) -> "SerfAccess":
+    def of(cls, rpc_addr: str | None, rpc_auth_file: str | None) -> SerfAccess:
         """Read the options and the environment. Raises BadConfiguration.
 
         SERF_RPC_AUTH is not needed, because root reads the token from Serf's own files.

@@ -136,7 +136,7 @@ def _exclusively(client: Client) -> Iterator[None]:
     lock = Hold(RunSpec(_LOCK, BlockSpec(), Bounds(), takes_over=True), client, Stop())
     try:
         lock.acquire()
-    except (Busy, LostElection):
+    except Busy, LostElection:
         raise StillWorking(
             "this command changed nothing, because another `polity rotate-key` is running",
             hint=f"one run is enough for all nodes. `polity who {shell_word(_LOCK)}` shows its node",

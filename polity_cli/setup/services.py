@@ -99,7 +99,7 @@ def _has_old_settings(machine: LocalMachine, agent_pid: int) -> bool:
         with open_session(machine.settings) as session:
             report = read_reports(session, [session.node], roles=(), fresh_s=None).get(session.node)
         return report is None or report.reloaded_at <= os.path.getmtime(machine.paths.config)
-    except (PolityError, OSError):
+    except PolityError, OSError:
         return True
 
 

@@ -3,13 +3,14 @@
 import collections.abc
 import os
 import reprlib
+from annotationlib import Format
 from collections.abc import Callable
 from decimal import Decimal
 from functools import wraps
 from inspect import Parameter, isfunction, signature
 from numbers import Real
 from types import NoneType, UnionType
-from typing import Any, TypeVar, Union, get_args, get_origin
+from typing import Any, TypeVar, get_args, get_origin
 
 from polity_cli.errors import BadType
 
@@ -40,7 +41,8 @@ def checks_types(cls: type[T]) -> type[T]:
 
 
 def _checked(method: Callable[..., T]) -> Callable[..., T]:
-    parameters = signature(method).parameters
+    # A method can name its own class, which is not defined yet.
+    parameters = signature(method, annotation_format=Format.FORWARDREF).parameters
     if len(parameters) == 1:
         return method
     positional = [
@@ -61,7 +63,7 @@ def _checked(method: Callable[..., T]) -> Callable[..., T]:
 
 def _check(method: Callable[..., object], parameter: Parameter, value: object) -> None:
     annotation = parameter.annotation
-    members = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else (annotation,)
+    members = get_args(annotation) if get_origin(annotation) is UnionType else (annotation,)
     kinds = [get_origin(member) or member for member in members]
     if any(_accepts(kind, value) for kind in kinds):
         return

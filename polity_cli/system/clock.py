@@ -43,7 +43,7 @@ class SystemSource:
         fraction = int.from_bytes(os.urandom(4)) / 2**32  # importing `random` would slow down the hook
         return low + (high - low) * fraction
 
-    def for_session(self) -> "SystemSource":
+    def for_session(self) -> SystemSource:
         """Return the source for one session with the voters. A simulation seeds each one separately."""
         return self
 
@@ -117,7 +117,7 @@ class Deadline:
     def left_s(self) -> float:
         return max(0.0, self.at_s - monotonic())
 
-    def within(self, timeout_s: float) -> "Deadline":
+    def within(self, timeout_s: float) -> Deadline:
         """Return the earlier of this deadline, which may have passed, and `timeout_s` from now."""
         if timeout_s >= self.left_s():
             return self

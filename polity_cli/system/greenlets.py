@@ -26,7 +26,7 @@ def refuse_eventlet() -> None:
         )
 
 
-def native_poll() -> "select.poll":
+def native_poll() -> select.poll:
     """Return an unpatched poll object, for non-blocking use only. gevent's version lacks POLLRDHUP."""
     monkey = sys.modules.get("gevent.monkey")
     poll: Callable[[], select.poll] = monkey.get_original("select", "poll") if monkey else select.poll

@@ -87,7 +87,7 @@ class Worker:
             future.exception()  # or asyncio would log the error of a shielded call whose waiter has left
 
 
-def _work(calls: "SimpleQueue[Callable[[], object] | None]") -> None:
+def _work(calls: SimpleQueue[Callable[[], object] | None]) -> None:
     while call := calls.get():
         call()
         del call  # its result may be a locked file, which must not stay open until the next call

@@ -17,7 +17,7 @@ class ProxyLink:
         """The process that the user started: the proxy, or else this one."""
         return self.pid or os.getpid()
 
-    def sender_of(self, received: "signal.struct_siginfo") -> int:
+    def sender_of(self, received: signal.struct_siginfo) -> int:
         """Return the process that sent a signal, even if the proxy has relayed it."""
         return self.senders[received.si_signo] if received.si_pid == self.pid else received.si_pid
 

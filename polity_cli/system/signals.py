@@ -91,7 +91,7 @@ class SignalReader:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
         self._previous_mask = signal.pthread_sigmask(signal.SIG_BLOCK, self._numbers)
 
-    def read(self) -> Iterator["signal.struct_siginfo"]:
+    def read(self) -> Iterator[signal.struct_siginfo]:
         """Yield the pending signals."""
         while received := signal.sigtimedwait(self._numbers, 0):
             yield received

@@ -33,7 +33,7 @@ class Stop:
     `set` takes no lock, so a signal handler or a finalizer may call it.
     """
 
-    def __init__(self, *parents: "Stop") -> None:
+    def __init__(self, *parents: Stop) -> None:
         self._is_set = False
         self._wakers: set[Callable[[], object]] = set()
         self._self_and_ancestors: list[Stop] = [

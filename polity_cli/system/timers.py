@@ -77,7 +77,7 @@ def _fatal_signal() -> int:
     return signal.SIGRTMAX
 
 
-def _once_at(at_s: float) -> "ctypes.Array[ctypes.c_long]":
+def _once_at(at_s: float) -> ctypes.Array[ctypes.c_long]:
     """Return a `struct itimerspec` that fires once."""
     return (ctypes.c_long * 4)(0, 0, int(at_s), int(at_s % 1 * 1e9))
 

@@ -46,7 +46,7 @@ class Blocks:
             nodes = (run.node for run in self.waiting if run.role == composed(role) and not run.is_drained)
             return list(dict.fromkeys(nodes))
 
-    def working_on(self, seat: str) -> "list[FakeRun]":
+    def working_on(self, seat: str) -> list[FakeRun]:
         with self.voters.lock:
             return [run for run in self.working if run.held and run.held.spec.role == seat]
 

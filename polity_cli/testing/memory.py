@@ -223,10 +223,10 @@ class FakeClient:
     ) -> Iterator[Session]:
         yield self._new_session(stop or Stop(), options)
 
-    def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> "_FakeFollower":
+    def follow(self, node: str, roles: Collection[str] | None, stop: Stop) -> _FakeFollower:
         return _FakeFollower(self._voters, roles)
 
-    def serf(self) -> "_NoSerf":
+    def serf(self) -> _NoSerf:
         return _NoSerf()
 
     def close(self) -> None:

@@ -1,7 +1,5 @@
 """`polity agent` waits for Serf, survives its restarts, notifies systemd, and logs foreign clusters."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

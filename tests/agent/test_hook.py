@@ -1,7 +1,5 @@
 """The hook as a process: its output, which is the answer or nothing, and its ledger."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

@@ -5,8 +5,6 @@ ends when as many nodes acknowledged it as must vote in the fast round of an ele
 alternate, so that both see the same noise.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import json

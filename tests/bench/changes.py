@@ -4,8 +4,6 @@ How the cost grows is measured with voters in this process, which have their led
 memory: 31 agents would only compete for the processor. The rest uses agents and hooks.
 """
 
-from __future__ import annotations
-
 import shlex
 import subprocess
 import sys

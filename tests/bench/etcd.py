@@ -5,8 +5,6 @@ The same run measures the start of the hook and of commands beside the last rele
 Needs Debian's packages etcd-server and etcd-client.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

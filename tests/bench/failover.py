@@ -10,8 +10,6 @@ The first is Serf's own; polity adds the second. With hooks it includes the seco
 member events before it tells its handlers.
 """
 
-from __future__ import annotations
-
 import contextlib
 import shlex
 import statistics

@@ -1,7 +1,5 @@
 """`scripts/bench soak`: memory and open files of a process that runs elections for long, and of its agent."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -1,7 +1,5 @@
 """Three voters that reach each other directly."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 from polity_cli import Polity

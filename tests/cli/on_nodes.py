@@ -1,7 +1,5 @@
 """Commands on the nodes of a cluster, with checks of their exit code and streams."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The exit codes of `polity agent`."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The demo shows a job, a failover and a lost quorum, serves the status page, and cleans up on Ctrl-C."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """`polity dissolve` on real agents: merging two clusters that were bootstrapped separately."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`polity doctor`: its exit codes and findings, without an agent and on a healthy node."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`polity forget` removes a vacant role from the lists."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.cluster.commands import (

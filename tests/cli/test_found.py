@@ -1,7 +1,5 @@
 """The options of `polity found`. `tests/real/cluster/test_bootstrap.py` covers failures and races."""
 
-from __future__ import annotations
-
 from polity_cli.devcluster import DevCluster
 from tests.cli.on_nodes import ask
 from tests.support.commands import answer_of, polity

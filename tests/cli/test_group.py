@@ -1,7 +1,5 @@
 """The list of commands and their help pages."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

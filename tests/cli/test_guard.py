@@ -1,7 +1,5 @@
 """`polity guard`: its options, and what it prints."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

@@ -1,7 +1,5 @@
 """A command that gets a signal says whether it may still take effect."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

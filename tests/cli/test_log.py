@@ -1,7 +1,5 @@
 """The table that `polity log` prints."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.cli.roles.log import _lines

@@ -1,7 +1,5 @@
 """The command line: wrong usage, bugs, and the locale."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

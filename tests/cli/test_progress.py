@@ -1,7 +1,5 @@
 """What --verbose shows of messages and answers."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`--watch` of `polity voters` and `polity roles`."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

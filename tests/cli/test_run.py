@@ -1,7 +1,5 @@
 """When `polity run` releases its role after the command."""
 
-from __future__ import annotations
-
 import signal
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `polity run` checks before it requests the role, and how it exits."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Where `polity run --report` writes its report."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

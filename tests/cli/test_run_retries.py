@@ -1,7 +1,5 @@
 """`polity run --retries`, `--rerun` and `--start-within` with real agents and commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

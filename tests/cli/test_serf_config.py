@@ -1,7 +1,5 @@
 """`polity serf-config`: the configuration that makes a node a voter."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

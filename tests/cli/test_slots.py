@@ -1,7 +1,5 @@
 """`polity slots`: its table, and its exit code for monitoring."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

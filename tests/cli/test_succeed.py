@@ -1,7 +1,5 @@
 """`polity succeed` without an agent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.support.commands import polity

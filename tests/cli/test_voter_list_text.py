@@ -1,7 +1,5 @@
 """The text that describes the voter set, and the table of `polity voters`."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.cli.common.voter_list_text import bootstrapped

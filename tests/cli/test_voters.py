@@ -1,7 +1,5 @@
 """`polity voters`: the table of voters, and usage errors of the subcommands."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`polity voters add`, `remove`, `replace`, `rule` and `sync` change the voter set."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for

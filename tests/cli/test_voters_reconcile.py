@@ -1,7 +1,5 @@
 """`polity voters tend`, which the hook starts on nodes without an agent."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """`polity voters rescue`, after most voters were lost permanently."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

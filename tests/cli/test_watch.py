@@ -1,7 +1,5 @@
 """`polity watch`: its standard output, and its state file."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

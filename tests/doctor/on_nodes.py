@@ -1,7 +1,5 @@
 """What the tests of `polity doctor` on real agents share."""
 
-from __future__ import annotations
-
 from polity_cli.devcluster import DevNode
 from tests.real.cluster.commands import OK, Answer, ask
 from tests.support.clusters import ClusterFactory

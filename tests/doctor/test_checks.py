@@ -1,7 +1,5 @@
 """`polity doctor` on a partly renamed node, which several of its checks detect."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.devcluster import DevNode, wait_for

@@ -1,7 +1,5 @@
 """`polity doctor` on the direct connections, and on how other nodes see this one."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 import pytest

@@ -1,7 +1,5 @@
 """`polity doctor` during an incomplete key rotation."""
 
-from __future__ import annotations
-
 import base64
 import json
 

@@ -1,7 +1,5 @@
 """`polity doctor` on this node's own voter: missing, busy, or without a ledger."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

@@ -1,7 +1,5 @@
 """`polity doctor` on tables of the configuration file that no program on the node uses."""
 
-from __future__ import annotations
-
 import tomllib
 from contextlib import closing
 from pathlib import Path

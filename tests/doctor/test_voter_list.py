@@ -1,7 +1,5 @@
 """What `polity doctor` reports about the voters, on the simulated network."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 
 import pytest

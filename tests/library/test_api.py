@@ -4,8 +4,6 @@ The agents have no event handlers. An agent with handlers can crash when a clien
 disconnects, and these clients come and go.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import queue

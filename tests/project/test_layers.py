@@ -1,7 +1,5 @@
 """The tiers, and the packages in each, import only from those below, and leave the client's parts alone."""
 
-from __future__ import annotations
-
 import ast
 from graphlib import TopologicalSorter
 from pathlib import Path

@@ -96,7 +96,7 @@ class Server:
                     if self._handshakes:
                         peer.handshake()
                     script(peer)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             pass  # the client may close the connection
         except BaseException as error:  # noqa: BLE001 - it is raised in the test's thread
             self.failure = error

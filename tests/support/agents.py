@@ -1,7 +1,5 @@
 """Starts and ends a `polity agent` whose stderr a test reads."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Steps the wall clock of one node while its processes run; see `wrong_clock/sitecustomize.py`."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

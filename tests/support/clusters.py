@@ -7,8 +7,6 @@ Tests that use them get the mark `serf`. The report of a failed test includes th
 their folder is deleted with the cluster.
 """
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Runs `polity` as a process of its own, without a cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

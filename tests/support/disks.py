@@ -1,7 +1,5 @@
 """Small file systems that a test can fill, which only root can mount; and disks that stall."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import subprocess

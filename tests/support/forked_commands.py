@@ -11,8 +11,6 @@ must commands whose environment changes the start of Python itself; see `can_for
 The server and its children exit with the process that started it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import json

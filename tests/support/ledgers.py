@@ -1,7 +1,5 @@
 """What the tests of the ledger share: child processes that can be killed, expected errors, and footprints."""
 
-from __future__ import annotations
-
 import contextlib
 import multiprocessing
 import os

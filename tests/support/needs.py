@@ -1,7 +1,5 @@
 """Requirements of tests on the machine. Without them the tests are skipped, but fail in CI."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

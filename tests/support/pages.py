@@ -1,7 +1,5 @@
 """What pages of docs/ show, for tests that do it."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """An unprivileged user, and a program like sudo(8) that lets it become root."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Compares the JSON of commands with the tables in `tests/project/docs/json_reference.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.project.docs.json_reference import COMMANDS, FAILURE, OPERATION, PARTS, Key

@@ -3,8 +3,6 @@
 Names and numbers reach the limits of the protocol, and extreme values are frequent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

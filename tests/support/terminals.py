@@ -1,7 +1,5 @@
 """Helpers for tests of commands on a terminal."""
 
-from __future__ import annotations
-
 import errno
 import os
 import select

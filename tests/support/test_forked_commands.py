@@ -1,7 +1,5 @@
 """Forked commands behave like new processes: output, exit code, environment and exit."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """For tests of watchers: changes, a sink that fails on demand, and a webhook server."""
 
-from __future__ import annotations
-
 import hmac
 import threading
 from collections.abc import Callable, Iterator

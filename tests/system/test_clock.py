@@ -1,7 +1,5 @@
 """The source of time and randomness, times for JSON, the boot ID, and pauses after failures."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import uuid

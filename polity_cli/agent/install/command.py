@@ -109,6 +109,6 @@ def command_of_process(pid: int) -> AgentCommand | None:
             words = os.fsdecode(cmdline.read()).split("\0")[:-1]
             assignments = [text.partition("=") for text in os.fsdecode(environ.read()).split("\0")]
         options = parse_options(words[words.index("agent") + 1 :], os.readlink(f"/proc/{pid}/cwd"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return AgentCommand(options, {name: value for name, _, value in assignments})

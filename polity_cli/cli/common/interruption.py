@@ -110,7 +110,7 @@ def reraise_dropped_interruptions() -> None:
     """Raise a signal's exception again if it has hit a destructor, where Python would print and drop it."""
     usual_hook = sys.unraisablehook
 
-    def hook(unraisable: "sys.UnraisableHookArgs") -> None:
+    def hook(unraisable: sys.UnraisableHookArgs) -> None:
         if not issubclass(unraisable.exc_type, KeyboardInterrupt | Interrupted):
             usual_hook(unraisable)
             return

@@ -173,7 +173,7 @@ def _connect(invocation: Invocation) -> Session | None:
         return invocation.connect(warn_of_rollbacks=False)
     except OtherSerfCluster:
         raise
-    except (SerfError, Unfit):  # Unfit: the ledger has been moved to another machine, for example
+    except SerfError, Unfit:  # Unfit: the ledger has been moved to another machine, for example
         return None
 
 

@@ -150,9 +150,7 @@ def elect(
         return invocation.report(answer._replace(text="", note=""), is_error_shown=is_routine)
 
 
-def _new_take_over(
-    session: Session, role: str = "", lease_s: int | None = None, seats: int = 1
-) -> "TakeOver":
+def _new_take_over(session: Session, role: str = "", lease_s: int | None = None, seats: int = 1) -> TakeOver:
     # Imported here, because these modules would slow down a plain election.
     if lease_s is None:
         from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415
@@ -164,7 +162,7 @@ def _new_take_over(
 
 
 def _is_routine_loss(
-    invocation: Invocation, error: PolityError | None, choice: SeatChoice | None, take_over: "TakeOver | None"
+    invocation: Invocation, error: PolityError | None, choice: SeatChoice | None, take_over: TakeOver | None
 ) -> bool:
     """Return whether --quiet hides this error. cron sends a mail for any output.
 
@@ -184,7 +182,7 @@ def _is_routine_loss(
 
 
 def _elect(
-    invocation: Invocation, request: ElectionRequest, choice: SeatChoice | None, take_over: "TakeOver | None"
+    invocation: Invocation, request: ElectionRequest, choice: SeatChoice | None, take_over: TakeOver | None
 ) -> RoleOutcome:
     """Run the election, and repeat it while that may help: with --wait, or while the first agents start."""
     session, deadline = invocation.session, invocation.deadline

@@ -117,7 +117,7 @@ def _signal(_: click.Context, __: click.Parameter, name: str) -> int:
     try:
         word = name.upper().removeprefix("SIG")
         number = signal.Signals(int(word)) if word.isdecimal() else signal.Signals[f"SIG{word}"]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise click.BadParameter(f"{name!r} is not a signal: use a name such as TERM, INT or QUIT") from None
     if number in (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU, signal.SIGCONT):
         raise click.BadParameter(

@@ -98,7 +98,7 @@ def _own_services() -> list[WorkReport]:
     """Read this node's services from their files, because a node with a hook sends no reports."""
     try:
         definitions = [service.definition() for service in ManagedService.all()]
-    except (PolityError, OSError):
+    except PolityError, OSError:
         return []
     return [
         WorkReport(

@@ -18,7 +18,7 @@ def group_error(path: str, http: HttpSettings | None) -> BadConfiguration | None
     try:
         info = os.stat(path)
         group = grp.getgrgid(info.st_gid)
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return None
     if info.st_gid in (0, os.getegid(), *os.getgroups()) or not info.st_mode & stat.S_IRGRP:
         return None

@@ -54,7 +54,7 @@ class ListRequest(NamedTuple):
         return self.kind + self.name
 
     @staticmethod
-    def of(text: str) -> "ListRequest":
+    def of(text: str) -> ListRequest:
         kind = ListKind(text[:1]) if text[:1] in tuple(ListKind) else ListKind.ALL
         return ListRequest(kind, text.removeprefix(kind))
 

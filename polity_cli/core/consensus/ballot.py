@@ -40,12 +40,12 @@ class Ballot(NamedTuple):
         return self.kind == FAST
 
     @property
-    def fast(self) -> "Ballot":
+    def fast(self) -> Ballot:
         """The fast ballot of the same round and proposer."""
         return Ballot(self.round, self.proposer, FAST)
 
     @property
-    def classic(self) -> "Ballot":
+    def classic(self) -> Ballot:
         """The classic ballot of the same round and proposer."""
         return Ballot(self.round, self.proposer, CLASSIC)
 

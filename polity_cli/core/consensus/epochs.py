@@ -30,7 +30,7 @@ class FollowsEpochs(Running, Protocol):
     @property
     def attempt(self) -> bytes: ...
     @property
-    def record_fetch(self) -> "RecordFetch | None": ...
+    def record_fetch(self) -> RecordFetch | None: ...
     @property
     def fetches(self) -> int: ...
     def _replace(self, *args: Any, **fields: Any) -> Self: ...
@@ -79,7 +79,7 @@ class RecordFetch(NamedTuple):
         """The request for the next page."""
         return m.Fetch(self.attempt, self.digest, len(self.pages))
 
-    def take(self, reply: m.Reply, codec: Codec) -> "RecordFetch | VoterList | None":
+    def take(self, reply: m.Reply, codec: Codec) -> RecordFetch | VoterList | None:
         """Add a page. Returns the record once it is complete, and None if the reply is not the next page.
 
         If the pages do not match the digest, the fetch starts over. Raises ValueError if this version cannot

@@ -128,16 +128,16 @@ class NextHorizon(NamedTuple):
     def exists(self) -> bool:
         return self.ballot != ZERO
 
-    def before_lists(self) -> "NextHorizon":
+    def before_lists(self) -> NextHorizon:
         return self._replace(unheard=frozenset())
 
-    def after_lists(self, voter_list: VoterList, listing: Collection[bytes]) -> "NextHorizon":
+    def after_lists(self, voter_list: VoterList, listing: Collection[bytes]) -> NextHorizon:
         """Wait for the horizons of the old voters among those whose lists are used."""
         if not voter_list.is_joint or voter_list.epoch == 2:  # before the first change nothing was deleted
             return self
         return self._replace(unheard=self.unheard | {v for v in listing if voter_list.current.node_of(v)})
 
-    def after_prepare(self, state: State) -> "NextHorizon":
+    def after_prepare(self, state: State) -> NextHorizon:
         """Merge the horizon in a reply to a prepare, whether or not the voter has promised."""
         return NextHorizon(merged(self.ballot, state.confirmed_ballot), self.unheard - {state.voter})
 

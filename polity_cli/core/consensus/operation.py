@@ -77,7 +77,7 @@ class RetryTiming(NamedTuple):
     asks: int = 4
     reads: int = 3
 
-    def for_answers_after(self, answer_s: float) -> "RetryTiming":
+    def for_answers_after(self, answer_s: float) -> RetryTiming:
         """Return the timing for voters that need `answer_s` to reply. Pass 0 if that time is not known.
 
         A hook starts a process for each request, so resending too early only makes busy voters busier.

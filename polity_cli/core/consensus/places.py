@@ -53,7 +53,7 @@ class Place(NamedTuple):
         """The node name that is stored in the lease."""
         return self.node
 
-    def is_ahead_of(self, own: "Place") -> bool:
+    def is_ahead_of(self, own: Place) -> bool:
         """Return whether this place is served before `own`.
 
         A stale place that an earlier waiter left under the same name as `own` does not count.
@@ -76,7 +76,7 @@ class UnfitNote(NamedTuple):
     ticket: int
 
     @classmethod
-    def of(cls, place: Place) -> "UnfitNote":
+    def of(cls, place: Place) -> UnfitNote:
         node, _, why = place.node.partition("\n")
         return cls(node, why, place.ticket)
 
@@ -118,7 +118,7 @@ class RoleQueue(NamedTuple):
         """
         return 2 * max(self.last_ticket // 2 + 1, int(now_s * 1000))
 
-    def excerpt(self, own: Place) -> tuple["RoleQueue", int]:
+    def excerpt(self, own: Place) -> tuple[RoleQueue, int]:
         """Return a shortened queue, and the number of places ahead of `own` that it omits.
 
         The queue keeps the places on the same node as `own`, and the nearest places ahead of it.

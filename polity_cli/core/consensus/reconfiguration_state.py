@@ -179,16 +179,16 @@ class Reconfiguration(NamedTuple):
     inherited: horizon.NextHorizon = horizon.NextHorizon()
     outcome: ReconfigurationOutcome | None = None
 
-    def with_asking(self, **fields: Any) -> "Reconfiguration":
+    def with_asking(self, **fields: Any) -> Reconfiguration:
         return self._replace(asking=self.asking._replace(**fields))
 
-    def with_proposal(self, **fields: Any) -> "Reconfiguration":
+    def with_proposal(self, **fields: Any) -> Reconfiguration:
         return self._replace(proposal=self.proposal._replace(**fields))
 
-    def with_roles(self, **fields: Any) -> "Reconfiguration":
+    def with_roles(self, **fields: Any) -> Reconfiguration:
         return self._replace(roles=self.roles._replace(**fields))
 
-    def with_done(self, voter: bytes) -> "Reconfiguration":
+    def with_done(self, voter: bytes) -> Reconfiguration:
         """Return the state after this voter has completed the current phase."""
         return self.with_asking(done_by=self.asking.done_by | {voter})
 

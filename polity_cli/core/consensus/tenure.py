@@ -172,25 +172,25 @@ class Tenure(NamedTuple):
         """Return whether this continues the tenure that had `term` before one or more rescues."""
         return self.is_rescued and self.claim.endswith(_term_suffix(term))
 
-    def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> "Tenure":
+    def filled_by(self, node: str, claim: bytes, slot: str = NO_SLOT) -> Tenure:
         """Return the tenure in which `node` fills this vacancy, optionally for a slot."""
         after = self.claim + self.after
         return Tenure(self.term + 1, node, claim, after, slot or self.slot, self.slot, self.released)
 
-    def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> "Tenure":
+    def emptied(self, claim: bytes, *, released: bool = False, spares_slot: bool = False) -> Tenure:
         """Return the vacancy that follows this tenure. `spares_slot` frees the slot that it used."""
         slot = self.after_slot if spares_slot else self.slot
         return Tenure(self.term + 1, None, claim, self.claim, slot, released=released)
 
-    def transferred(self, node: str, claim: bytes) -> "Tenure":
+    def transferred(self, node: str, claim: bytes) -> Tenure:
         """Return the tenure two terms later, in which `node` holds the role with no vacancy in between."""
         return self.emptied(claim).filled_by(node, claim)
 
-    def forgotten(self, claim: bytes) -> "Tenure":
+    def forgotten(self, claim: bytes) -> Tenure:
         """Return the vacancy two terms later that marks the role as forgotten."""
         return Tenure(self.term + 2, None, claim, claim, self.slot, released=self.released)
 
-    def vacancy_before(self) -> "Tenure":
+    def vacancy_before(self) -> Tenure:
         """Return the vacancy that this tenure fills."""
         after = self.after[ID_BYTES:]
         return Tenure(self.term - 1, None, self.claim_before, after, self.after_slot, released=self.released)

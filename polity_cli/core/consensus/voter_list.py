@@ -74,15 +74,15 @@ class VoterList(NamedTuple):
     def is_joint(self) -> bool:
         return len(self.voter_sets) > 1
 
-    def joint_with(self, voter_set: VoterSet) -> "VoterList":
+    def joint_with(self, voter_set: VoterSet) -> VoterList:
         """Return the joint record that follows this stable record in a change to `voter_set`."""
         return VoterList(self.polity, self.epoch + 1, (self.current, voter_set))
 
-    def completed(self) -> "VoterList":
+    def completed(self) -> VoterList:
         """Return the only possible successor of this joint record, which has just the new voters."""
         return VoterList(self.polity, self.epoch + 1, self.voter_sets[1:])
 
-    def is_followed_by(self, record: "VoterList") -> bool:
+    def is_followed_by(self, record: VoterList) -> bool:
         """Return whether `record` can be the next record. Stable and joint records alternate."""
         if self.is_joint:
             return record == self.completed()

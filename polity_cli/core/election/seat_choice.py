@@ -27,7 +27,7 @@ class SeatChoice:
         self._count = seats
 
     def elect(
-        self, request: ElectionRequest, deadline: Deadline, take_over: "TakeOver | None" = None
+        self, request: ElectionRequest, deadline: Deadline, take_over: TakeOver | None = None
     ) -> ElectionResult:
         """Win one seat, unless this node holds one. `take_over` also tries seats that others hold."""
         session = self._session
@@ -68,7 +68,7 @@ class SeatChoice:
             self.name, outcome = resigned
         return outcome
 
-    def _seats_to_elect(self, take_over: "TakeOver | None") -> list[Seat]:
+    def _seats_to_elect(self, take_over: TakeOver | None) -> list[Seat]:
         """Return this node's seats, then the vacant ones. If there are none, return one to get its error."""
         vacant = [seat for seat in self.seating.seats if seat.tenure.is_vacant]
         candidates = [*self._own_seats(), *vacant]

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def run_election(
-    session: Session, request: ElectionRequest, deadline: Deadline, take_over: "TakeOver | None" = None
+    session: Session, request: ElectionRequest, deadline: Deadline, take_over: TakeOver | None = None
 ) -> ElectionResult:
     """Try to make this node the holder of a role. With `take_over`, also replace its holder if need be.
 

@@ -382,7 +382,7 @@ def _cut_short(target: Incumbent) -> OutcomeUnknown:
     )
 
 
-def _report_of(session: Session, node: str, deadline: Deadline) -> "NodeReport | None":
+def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
     """Return the report of a node's agent, or None if that does not answer over a direct connection."""
     from polity_cli.core.wire.report import REPORT, NodeReport  # noqa: PLC0415 - slows the holder's election
 

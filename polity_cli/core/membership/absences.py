@@ -40,7 +40,7 @@ class Absences(NamedTuple):
     def left(self) -> frozenset[str]:
         return frozenset(node for node, status, _ in self.seen if status == MemberStatus.LEFT)
 
-    def after(self, pause_s: float) -> "Absences":
+    def after(self, pause_s: float) -> Absences:
         """Return the absences that still count if the last check was `pause_s` seconds ago.
 
         After a long gap, the timers of the nodes that have left restart. An orderly shutdown of the whole
@@ -50,7 +50,7 @@ class Absences(NamedTuple):
             return self
         return Absences(tuple(absence for absence in self.seen if absence[1] != MemberStatus.LEFT))
 
-    def updated(self, nodes: Iterable[Node], now_s: float) -> "Absences":
+    def updated(self, nodes: Iterable[Node], now_s: float) -> Absences:
         """Return the absences according to the current status of these nodes."""
         before = {(node, status): since for node, status, since in self.seen}
         known = {node for node, _ in before}
@@ -134,5 +134,5 @@ class VoterMemory:
             with open(self._absences_path, encoding="utf-8") as file:
                 seen = Absences(tuple((str(n), str(s), float(at)) for n, s, at in json.load(file)))
                 return seen.after(now_s - os.fstat(file.fileno()).st_mtime)
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return Absences()  # all absences then start now

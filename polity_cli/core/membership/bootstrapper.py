@@ -129,7 +129,7 @@ class Bootstrapper:
                     wait_s = self.check(session)
                 if not isinstance(self._state, _InLine):  # waiting for another agent is no success
                     failures = 0
-            except (SerfUnreachable, LedgerError):  # the voter logs these
+            except SerfUnreachable, LedgerError:  # the voter logs these
                 wait_s = _RECHECK_S
             except PolityError as error:
                 failures += 1

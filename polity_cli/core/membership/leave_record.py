@@ -43,7 +43,7 @@ class LeaveRecord:
             if boot != boot_id() or (start and recorded_start and start != recorded_start):
                 return LeaveStage.STAYING
             return LeaveStage(stage)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
 
     def write(self, stage: LeaveStage) -> None:

@@ -37,7 +37,7 @@ class MemberChanges(NamedTuple):
     """The nodes that have become alive."""
 
     @classmethod
-    def between(cls, old: Mapping[str, Member], new: Mapping[str, Member]) -> "MemberChanges":
+    def between(cls, old: Mapping[str, Member], new: Mapping[str, Member]) -> MemberChanges:
         before = [member for name, member in old.items() if new.get(name) != member]
         after = [member for name, member in new.items() if old.get(name) != member]
         return cls(before + after, _alive(after) - _alive(before))

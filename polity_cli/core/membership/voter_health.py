@@ -47,7 +47,7 @@ class ObservedHealth(NamedTuple):
         voters: Collection[str],
         members: Collection[str],
         elapsed_s: float,
-    ) -> "ObservedHealth":
+    ) -> ObservedHealth:
         """Return the state after another check. `can_vote` has the result for each node that was checked."""
         step_s = min(elapsed_s, _LONGEST_STEP_S)
         unable = {}

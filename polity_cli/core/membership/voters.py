@@ -102,7 +102,7 @@ class VoterListStatus(NamedTuple):
         excluded = {row.node for row in self.voters if row.disk_fault or row.status == MemberStatus.LEFT}
         return {node: voter for node, voter in self.present if node not in excluded}
 
-    def with_reports(self, reports: Mapping[str, NodeReport]) -> "VoterListStatus":
+    def with_reports(self, reports: Mapping[str, NodeReport]) -> VoterListStatus:
         faults = {node: report.disk_fault for node, report in reports.items()}
         rows = (
             row._replace(can_write=not faults[row.node], disk_fault=faults[row.node])

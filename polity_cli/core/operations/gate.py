@@ -147,7 +147,7 @@ def _is_cpu_overloaded(limit_s: float) -> bool:
     try:
         with open(f"{os.environ.get('HOST_PROC', '/proc')}/loadavg", encoding="ascii") as file:
             runnable = int(file.read().split()[3].partition("/")[0])
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return False
     return runnable > _RUNNABLE_PER_CORE * (os.cpu_count() or 1)
 

@@ -54,7 +54,7 @@ class RescueWatch:
         """Note the cluster that an attempt has used, however it ends."""
         try:
             yield
-        except (NoQuorum, TwoPolities):
+        except NoQuorum, TwoPolities:
             if session.records.current is None:  # any rescued cluster that appears later may be new
                 self.observe(NO_POLITY)
             raise

@@ -118,7 +118,7 @@ class AgentAddress:
                 sock = _connect(address)
             _reached.add(self._key)
             return sock, None
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             with suppress(OSError):
                 return self.connect_shared(MESSAGES)
             raise

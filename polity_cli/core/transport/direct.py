@@ -77,7 +77,7 @@ own_agent_unavailable = threading.Event()
 """Set in `polity agent` while it starts or stops. Its threads then retry, instead of querying Serf."""
 
 
-def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> "DirectNetwork":
+def connect(serf: SerfClient, namespace: str, agent: AgentAddress) -> DirectNetwork:
     """Return a transport that uses this node's agent whenever it is listening, and Serf as a fallback."""
     link = AgentLink(agent, is_optional=True)
     by_serf = SerfFallback(serf, namespace, lambda: link.is_open)

@@ -21,7 +21,7 @@ class Endpoint(NamedTuple):
         return f"{text}:{self.host}" if self.host else text
 
     @classmethod
-    def of(cls, tag: str) -> "Endpoint | None":
+    def of(cls, tag: str) -> Endpoint | None:
         """Parse the value of a tag. Returns None if this version cannot read it."""
         port, token, fingerprint, host = (*tag.split(":", 3), "", "", "", "")[:4]
         is_valid = port.isascii() and port.isdigit() and 0 < int(port) < 65536 and token and fingerprint

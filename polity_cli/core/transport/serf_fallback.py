@@ -94,6 +94,6 @@ def is_lost(serf: SerfClient) -> bool:
     hang_up = native_poll()
     try:
         hang_up.register(serf.fileno(), select.POLLRDHUP)
-    except (SerfUnreachable, ValueError):  # another thread has just closed it
+    except SerfUnreachable, ValueError:  # another thread has just closed it
         return True
     return bool(hang_up.poll(0))

@@ -117,7 +117,7 @@ def subscribe(
                         return
                 if disconnect is None or not disconnect.is_probe(event):
                     handle(client, event)
-            except (SerfUnreachable, SerfTimeout, SerfProtocolError):
+            except SerfUnreachable, SerfTimeout, SerfProtocolError:
                 continue  # `follow` notices, reports the error and connects again
 
 
@@ -127,7 +127,7 @@ def _new_probe() -> bytes:
 
 def _start_disconnect(
     client: SerfClient, namespace: str, *, votes: bool, is_busy: bool
-) -> "SafeDisconnect | None":
+) -> SafeDisconnect | None:
     """Start a safe disconnect. Returns None if the client may disconnect at any moment."""
     try:
         stats = client.stats(timeout_s=_HANGS_AFTER_S)

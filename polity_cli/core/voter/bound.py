@@ -68,7 +68,7 @@ class _VoterListLease(NamedTuple):
     added_ms: int = 0
 
     @classmethod
-    def of(cls, rows: Leases) -> "_VoterListLease":
+    def of(cls, rows: Leases) -> _VoterListLease:
         node, term, total_ms = rows.get(VOTER_LIST, (None, 0, 0))
         if term != _BOUND_TERM:
             return cls(total_ms)

@@ -68,7 +68,7 @@ class _LeaseRow(NamedTuple):
     boot: str
 
     @classmethod
-    def of(cls, lease: RunningLease, now_ms: int, boot: str) -> "_LeaseRow":
+    def of(cls, lease: RunningLease, now_ms: int, boot: str) -> _LeaseRow:
         """Return the row for a lease.
 
         The duration is rounded up to whole seconds, so the start is moved back by up to a second.

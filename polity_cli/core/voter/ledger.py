@@ -237,7 +237,7 @@ class Ledger:
         """Return whether some role has accepted less than `ballot`, and promised `ballot` or more."""
         return register_table.has_open_promise(self._db, ballot)
 
-    def transaction(self, role: str) -> "Transaction":
+    def transaction(self, role: str) -> Transaction:
         """Take the write lock and read the register of a role, for a `with` block.
 
         Changes are durable after the block. If the block raises, nothing has changed.

@@ -31,7 +31,7 @@ class Affiliation(NamedTuple):
         return self._asdict()
 
     @staticmethod
-    def of(data: Mapping[str, Any]) -> "Affiliation | None":
+    def of(data: Mapping[str, Any]) -> Affiliation | None:
         """Parse an answer. Returns None if a field is missing or invalid, because no default is safe."""
         roles = data.get("held_roles")
         if not isinstance(roles, list | tuple) or not all(isinstance(role, str) for role in roles):

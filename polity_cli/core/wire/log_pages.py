@@ -25,7 +25,7 @@ class LogPage(NamedTuple):
         return self._asdict() | {"logs": list(self.logs.items())}
 
     @classmethod
-    def of(cls, data: Mapping[str, Any], after: str) -> "LogPage | None":
+    def of(cls, data: Mapping[str, Any], after: str) -> LogPage | None:
         """Decode the answer to a request for the roles `after` a name. Returns None if it is invalid."""
         try:
             pairs = [array(pair, 2) for pair in array(data.get("logs"))]

@@ -151,7 +151,7 @@ class RoleResources(NamedTuple):
     is_fenced: bool
 
     @staticmethod
-    def of(reports: Iterable[WorkReport]) -> "RoleResources":
+    def of(reports: Iterable[WorkReport]) -> RoleResources:
         works = list(reports)
         disks = {disk for work in works for disk in disks_in(work)}
         return RoleResources(
@@ -160,7 +160,7 @@ class RoleResources(NamedTuple):
             is_fenced=any(work.fence != Fence.NONE for work in works),
         )
 
-    def overlaps(self, other: "RoleResources") -> Iterator[Overlap]:
+    def overlaps(self, other: RoleResources) -> Iterator[Overlap]:
         for ip in sorted(self.ips & other.ips):
             yield Overlap(ip, Match.SAME)
         # `--fence none` declares a file system that several nodes may mount.

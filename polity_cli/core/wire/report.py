@@ -109,7 +109,7 @@ class LostQuorum(NamedTuple):
         return f"{self.term} {self.at}"
 
     @staticmethod
-    def of(text: str) -> "LostQuorum | None":
+    def of(text: str) -> LostQuorum | None:
         """Parse the format of the `text` property. Returns None for anything else."""
         term, _, at = text.partition(" ")
         if not (term.isdecimal() and at.isdecimal() and int(at) < _MAX_TIME):
@@ -129,7 +129,7 @@ class Halt(NamedTuple):
         return f"{self.term}\t{self.seat}\t{self.why}"  # a role's name has no control characters
 
     @staticmethod
-    def of(text: str) -> "Halt | None":
+    def of(text: str) -> Halt | None:
         """Parse the format of the `text` property. Returns None for anything else."""
         term, _, rest = text.partition("\t")
         seat, _, why = rest.partition("\t")
@@ -275,7 +275,7 @@ class WorkReport(NamedTuple):
         return _without_defaults(self)
 
     @staticmethod
-    def of(data: object) -> "WorkReport":
+    def of(data: object) -> WorkReport:
         return WorkReport(**_valid_fields(data, WorkReport._field_defaults))
 
 
@@ -348,7 +348,7 @@ class NodeReport(NamedTuple):
         return _without_defaults(self) | {"work": [work.data() for work in self.work]}
 
     @staticmethod
-    def of(data: Mapping[str, Any]) -> "NodeReport":
+    def of(data: Mapping[str, Any]) -> NodeReport:
         listed = data.get("work")
         work = map(WorkReport.of, listed[:MOST_WORK] if isinstance(listed, list) else ())
         fields = _valid_fields(data, NodeReport._field_defaults)

@@ -90,12 +90,12 @@ class Journal:
     def __iter__(self) -> Iterator[Incident]:
         return iter(self._incidents)
 
-    def merged(self, incidents: Iterable[Incident]) -> "Journal":
+    def merged(self, incidents: Iterable[Incident]) -> Journal:
         """Return a journal that also contains the incidents from another copy."""
         others = list(incidents)
         return Journal([*self, *others]) if others else self
 
-    def changed(self, incidents: Iterable[Incident]) -> "Journal":
+    def changed(self, incidents: Iterable[Incident]) -> Journal:
         """Return a journal updated with the incidents that this node has opened, ended or delivered."""
         latest = max((incident.serial for incident in self), default=0)
         serial = min(latest + 1, _MAX_INTEGER)

@@ -34,7 +34,7 @@ class NotifyOrder(NamedTuple):
     reserves: Sequence[str] = ()
 
     @classmethod
-    def of(cls, members: Collection[Node], voter_list: VoterList | None) -> "NotifyOrder":
+    def of(cls, members: Collection[Node], voter_list: VoterList | None) -> NotifyOrder:
         reserves = [] if voter_list is None else presumed_spares(members, voter_list)[_ACTIVE_SPARES:]
         tagged = {node.name for node in members if node.is_live_voter}
         return cls(sorted(tagged.difference(reserves)), reserves)

@@ -221,7 +221,7 @@ class NotifyService:
                 asked = notifier.whom_to_ask(others)
                 states, incidents = peers.ask(session, asked, notifier.journal.digest)
             notifier.hear(states, incidents, asked_all=len(asked) == len(others))
-        except (PolityError, OSError):  # without Serf this node is isolated; the status will show why
+        except PolityError, OSError:  # without Serf this node is isolated; the status will show why
             notifier.hear({}, (), asked_all=True)
         if notifier.state.leads != was_leader:
             logger.info("notify: %s node sends the notifications", "another" if was_leader else "this")

@@ -68,7 +68,7 @@ class KeyringState(NamedTuple):
         return self.has_fixed_key or bool(self.path)
 
     @staticmethod
-    def of(body: Body) -> "KeyringState":
+    def of(body: Body) -> KeyringState:
         """Parse an agent's answer. An invalid one counts as knowing nothing."""
         match [body.get(name) for name in KeyringState._fields]:
             case bool(is_open), bool(has_fixed_key), str(path), int(written_ns), list(down):

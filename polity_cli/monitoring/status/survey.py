@@ -51,7 +51,7 @@ class _SortedRegisters(NamedTuple):
     service_seats: set[str]
 
     @classmethod
-    def of(cls, view: View) -> "_SortedRegisters":
+    def of(cls, view: View) -> _SortedRegisters:
         tenures = roles_in(view.registers)
         uses = view.uses
         role_of = {}

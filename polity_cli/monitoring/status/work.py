@@ -245,7 +245,7 @@ class Service(NamedTuple):
     """The node on which the service is still stopping. `state` is then `starting` or `paused`."""
     members: Sequence[str] = ()
     restarts: int = 0
-    pin: "Maintenance | None" = None
+    pin: Maintenance | None = None
     mirror: Mirror | None = None
 
     def data(self) -> dict[str, object]:

@@ -90,7 +90,7 @@ class HeldRole(NamedTuple):
             ),
         )
 
-    def due_now(self) -> "HeldRole":
+    def due_now(self) -> HeldRole:
         """Return a copy that is due for confirmation now.
 
         Its `confirmed_s` is artificial, so a `Holder` must never derive a deadline from it.

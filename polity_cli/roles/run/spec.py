@@ -39,14 +39,14 @@ class Bounds(NamedTuple):
     """Extra time that other nodes wait, so that a watchdog can reset this machine."""
 
     @staticmethod
-    def of_lease(lease_s: int) -> "Bounds":
+    def of_lease(lease_s: int) -> Bounds:
         """Derive bounds from a lease. With worst-case clock drift, 13% of it remains for the watchdog."""
         return Bounds(lease_s / 10, 6 * lease_s / 10, lease_s / 10, lease_s)
 
     @staticmethod
     def of(
         lease_s: float | None, check_s: float | None, grace_s: float | None, kill_grace_s: float | None
-    ) -> "Bounds":
+    ) -> Bounds:
         """Return the bounds for the library's arguments, where None means the default. Raises BadInput."""
         values = {"check_s": check_s, "grace_s": grace_s, "kill_grace_s": kill_grace_s}
         given = {name: value for name, value in values.items() if value is not None}
@@ -268,7 +268,7 @@ class RunSpec(NamedTuple):
         assert isinstance(self.work, CommandSpec)
         return self.work
 
-    def as_service(self) -> "RunSpec":
+    def as_service(self) -> RunSpec:
         """Return this command as a service. Waiting for its background processes would delay a failover."""
         return self._replace(work=self.command._replace(linger_s=0.0), is_service=True)
 

@@ -28,7 +28,7 @@ from polity_cli.system.files import make_private_folder
 
 __all__ = ["Outbox", "RoleChange", "pending_changes"]
 
-_open_outboxes: WeakValueDictionary[str, "Outbox"] = WeakValueDictionary()
+_open_outboxes: WeakValueDictionary[str, Outbox] = WeakValueDictionary()
 """This process's outboxes by their paths, so that the agent's metrics need not parse a file of all roles."""
 
 

@@ -74,7 +74,7 @@ class Capture:
         for forwarder in self._forwarders:
             forwarder.flush()
 
-    def _new_tail(self) -> "_Tail":
+    def _new_tail(self) -> _Tail:
         """Drain the pipe into the current tail, and then start and return a new one."""
         self._read()
         self._tail = _Tail()

@@ -139,7 +139,7 @@ class JobDefinition(NamedTuple):
         return [(option, value) for option, value in options if value]
 
     @staticmethod
-    def of(args: Sequence[str]) -> "JobDefinition | None":
+    def of(args: Sequence[str]) -> JobDefinition | None:
         """Parse a command line that ends with the result of `args`.
 
         Return None for any other command line.
@@ -152,7 +152,7 @@ class JobDefinition(NamedTuple):
             user = given.pop("user")
             since = int(given.pop("since"))
             env_id = int(given.pop("env_id", 0))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             return None
         given.pop("env", None)  # it may be repeated
         return JobDefinition(

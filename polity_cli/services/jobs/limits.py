@@ -64,7 +64,7 @@ class Limit(NamedTuple):
         soft_and_hard = ["unlimited" if value == inf else str(value) for value in (self.soft, self.hard)]
         return f"--{self.item}={':'.join(soft_and_hard)}"
 
-    def within(self, hard: float) -> "Limit":
+    def within(self, hard: float) -> Limit:
         return Limit(self.item, min(self.soft, hard), min(self.hard, hard))
 
 

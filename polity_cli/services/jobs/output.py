@@ -48,7 +48,7 @@ class Output(NamedTuple):
         return self.tail.decode(errors="backslashreplace")
 
     @staticmethod
-    def of(body: Body | None) -> "Output":
+    def of(body: Body | None) -> Output:
         """Read a saved file or another node's answer, either of which may be damaged."""
         match body:
             case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(OutputState):

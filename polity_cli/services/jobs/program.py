@@ -24,7 +24,7 @@ def account_of(user: str) -> pwd.struct_passwd:
     """Look a user up by name or number. Raises BadInput."""
     try:
         return pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise BadInput(
             f"this node has no user {user!r}", hint="create the user, or add the job with another --user"
         ) from None
@@ -186,7 +186,7 @@ def is_missing(program: str, path: str = PATH) -> bool:
         try:
             if os.stat(os.path.join(folder, program)).st_mode & 0o111:
                 return False
-        except (FileNotFoundError, NotADirectoryError, ValueError):
+        except FileNotFoundError, NotADirectoryError, ValueError:
             continue
         except OSError:
             return False

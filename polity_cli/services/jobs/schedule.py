@@ -62,24 +62,24 @@ class Schedule(NamedTuple):
             times.append(self.next(times[-1]))
         return times
 
-    def first_extra_of(self, other: "Schedule", now: datetime) -> datetime | None:
+    def first_extra_of(self, other: Schedule, now: datetime) -> datetime | None:
         """Return the first of the next times of `other` that this schedule lacks."""
         for time in other.upcoming(now, _COMPARED_RUNS):
             if self.latest(time) != time:
                 return time
         return None
 
-    def next_repeats_latest_of(self, other: "Schedule", now: datetime) -> bool:
+    def next_repeats_latest_of(self, other: Schedule, now: datetime) -> bool:
         """Return whether a node would skip the next run, as `other` has just had it in another time zone."""
         slot = next_slot(self.line, now.astimezone(self.tzinfo))
         used = slot_of(other.line, now.astimezone(other.tzinfo))
         use = RoleUse(Kind.JOB, line=other.line, zone=other.zone)
         return is_same_run(slot, self.line, self.tzinfo, used, use)
 
-    def has_times_of(self, other: "Schedule") -> bool:
+    def has_times_of(self, other: Schedule) -> bool:
         return times_of(self.line) == times_of(other.line) and self.zone == other.zone
 
-    def always_fires_with(self, other: "Schedule", now: datetime) -> bool:
+    def always_fires_with(self, other: Schedule, now: datetime) -> bool:
         """Return whether both schedules have the same times all year, although their zones may differ."""
         times = times_of(self.line)
         if times != times_of(other.line):

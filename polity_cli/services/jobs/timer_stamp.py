@@ -49,7 +49,7 @@ def was_active_at(units: JobUnits, at_s: float) -> bool:
     try:
         (state,) = systemd.show([units.timer], ["ActiveEnterTimestampMonotonic"])
         started_s = int(state["ActiveEnterTimestampMonotonic"]) / 1e6
-    except (Unfit, ValueError):
+    except Unfit, ValueError:
         return False
     return started_s > 0 and monotonic() - started_s >= time() - at_s
 

@@ -40,7 +40,7 @@ class JobUnits(NamedTuple):
     name: str
 
     @staticmethod
-    def of(role: str) -> "JobUnits":
+    def of(role: str) -> JobUnits:
         """Return the units for a role.
 
         Special characters become _, and a digest keeps such names unique. systemd's own escaping could make
@@ -52,12 +52,12 @@ class JobUnits(NamedTuple):
         return JobUnits(role if plain == role else f"{plain}-{digest}")
 
     @staticmethod
-    def all() -> list["JobUnits"]:
+    def all() -> list[JobUnits]:
         """List the jobs of this machine."""
         return [JobUnits(name) for name in installed_names()]
 
     @staticmethod
-    def partly_removed() -> list["JobUnits"]:
+    def partly_removed() -> list[JobUnits]:
         """List the jobs that have a `removal_note`."""
         notes = sorted(glob(f"{UNIT_PREFIX}*{_REMOVING}", root_dir=systemd.FOLDER))
         return [JobUnits(note.removeprefix(UNIT_PREFIX).removesuffix(_REMOVING)) for note in notes]

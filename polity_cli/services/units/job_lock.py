@@ -39,7 +39,7 @@ def held_until_s(service: ManagedService) -> float:
             return float(file.read(_TIME_BYTES))
     except BlockingIOError:
         return inf
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0
 
 

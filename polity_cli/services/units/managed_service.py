@@ -97,7 +97,7 @@ class SupervisorCommand(NamedTuple):
     units: list[str]
 
     @staticmethod
-    def of(command: Sequence[str]) -> "SupervisorCommand":
+    def of(command: Sequence[str]) -> SupervisorCommand:
         """Parse a command. All fields are empty if it is not a supervisor's command."""
         args = list(command)
         if "supervise" not in args or "--" not in args:
@@ -109,7 +109,7 @@ class SupervisorCommand(NamedTuple):
     @staticmethod
     def for_add(
         program: list[str], spec: RunSpec, definition: Definition, location: Mapping[str, str]
-    ) -> "SupervisorCommand":
+    ) -> SupervisorCommand:
         """Return the command that `polity service add` stores.
 
         The same input must always produce the same command.
@@ -184,18 +184,18 @@ class ManagedService(NamedTuple):
     unit: str
 
     @staticmethod
-    def of(name: str) -> "ManagedService":
+    def of(name: str) -> ManagedService:
         """Return the managed service that is named after this unit. Raises BadInput."""
         return ManagedService(f"{unit_named(name).removesuffix('.service')}.service")
 
     @staticmethod
-    def named_after(definition: Definition) -> "ManagedService":
+    def named_after(definition: Definition) -> ManagedService:
         """Return a service named after the last service unit, or else the last mount or first address."""
         units = definition.services or definition.mounts
         return ManagedService.of(units[-1] if units else definition.addresses[0].partition("/")[0])
 
     @staticmethod
-    def new_for(definition: Definition) -> "ManagedService":
+    def new_for(definition: Definition) -> ManagedService:
         """Return the result of `named_after`, with a numeric suffix if that name is taken.
 
         Another service may still be named after a unit that it no longer contains.
@@ -210,12 +210,12 @@ class ManagedService(NamedTuple):
         return service
 
     @staticmethod
-    def all() -> list["ManagedService"]:
+    def all() -> list[ManagedService]:
         """Return the managed services on this machine."""
         return _services_with_file(_SUPERVISOR_PREFIX)
 
     @staticmethod
-    def partly_removed() -> list["ManagedService"]:
+    def partly_removed() -> list[ManagedService]:
         """Return the services whose removal is incomplete, as shown by their `tombstone` file."""
         return _services_with_file(_TOMBSTONE_PREFIX)
 

@@ -75,7 +75,7 @@ def read(service: ManagedService) -> PendingChange | None:
     try:
         fields = json.loads(unit_files.read(_path(service)))
         return PendingChange(**{name: fields[name] for name in PendingChange._fields if name in fields})
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
 
 

@@ -1,7 +1,5 @@
 """What all operations share: observers, foreign clusters, rollbacks, timeouts and agent failures."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from math import inf

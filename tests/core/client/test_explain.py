@@ -1,7 +1,5 @@
 """The errors that report an outcome, and the commands in their hints."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """Operations from the first message to their outcome, on the simulated network."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from copy import deepcopy
 

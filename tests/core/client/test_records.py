@@ -1,7 +1,5 @@
 """How a node finds and follows the voter set, and nodes whose ledger cannot be used."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

@@ -1,7 +1,5 @@
 """The command `only_if`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """`Candidate` plays one operation against registers that a test writes down; nothing else runs."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import count
 from typing import Any

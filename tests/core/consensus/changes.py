@@ -1,7 +1,5 @@
 """Clusters with many roles, and ways to interrupt a change of their voter list or count its messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from polity_cli.core.consensus import messages as m

@@ -1,7 +1,5 @@
 """The acceptor: each of its rules, its refusals, and what holds for any order of messages."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

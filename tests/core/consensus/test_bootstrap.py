@@ -1,7 +1,5 @@
 """Bootstrap: the state machine, and single and concurrent bootstraps on the simulated network."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from math import inf

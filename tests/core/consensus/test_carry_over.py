@@ -1,8 +1,6 @@
 """Many roles that are carried over to new voters: few messages, the same decisions, and voters that do not
 know these messages."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import carry_over

@@ -1,7 +1,5 @@
 """The descriptions of messages in one line."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import messages as m

@@ -1,7 +1,5 @@
 """Records that pass between an operation and voters in another epoch."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import epochs

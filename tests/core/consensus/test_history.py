@@ -1,7 +1,5 @@
 """The log of a role, from voters that have missed tenures or seen some that were never chosen."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

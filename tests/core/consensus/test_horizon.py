@@ -1,7 +1,5 @@
 """Tombstones and old horizons across voter changes, on the simulated network."""
 
-from __future__ import annotations
-
 from itertools import count
 
 import pytest

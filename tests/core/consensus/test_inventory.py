@@ -1,7 +1,5 @@
 """Which roles a voter change must decide again, based on the voters' role lists."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import inventory

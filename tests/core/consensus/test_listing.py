@@ -1,7 +1,5 @@
 """Which roles the lists of a quorum settle."""
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import listing
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import Ballot

@@ -1,7 +1,5 @@
 """What the caller of a state machine relies on, whichever operation it runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import bootstrap, proposer, reconfiguration, survey

@@ -1,7 +1,5 @@
 """Batch messages, and the texts of refusals."""
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.tenure import VACANT

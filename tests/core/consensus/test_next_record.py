@@ -1,7 +1,5 @@
 """Choosing the next voter record: with no change, an already accepted record, or a competing change."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.client import queries

@@ -1,7 +1,5 @@
 """The timing, messages and progress reports of an operation on a role."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import epochs

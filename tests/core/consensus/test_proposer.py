@@ -1,7 +1,5 @@
 """The proposer: each step between its phases, and when it may report which outcome."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.ballot import ZERO, Ballot

@@ -1,7 +1,5 @@
 """Quorum rules, and that any two quorums share a voter."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

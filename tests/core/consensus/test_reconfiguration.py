@@ -1,7 +1,5 @@
 """Voter changes from the first promise to the final record, on the simulated network."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.client import queries

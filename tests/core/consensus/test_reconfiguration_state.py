@@ -1,7 +1,5 @@
 """The state of a voter change, as used by its steps and shown to the user."""
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.machine import Progress

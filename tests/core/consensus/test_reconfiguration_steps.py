@@ -1,7 +1,5 @@
 """How a voter change sends its records, waits for competing changes, and finishes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 import pytest

@@ -1,7 +1,5 @@
 """Recovery from a quorum of promises, for all votes that 3 to 7 voters can have cast."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations, combinations_with_replacement

@@ -1,7 +1,5 @@
 """A rescued ledger: every role keeps its newest holder, in a higher term and at a higher ballot."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Rolled-back ledgers are rejected once they show a lower serial number, and intact ones never are."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

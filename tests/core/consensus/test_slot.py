@@ -1,7 +1,5 @@
 """The order of slots, and their syntax."""
 
-from __future__ import annotations
-
 import itertools
 
 import pytest

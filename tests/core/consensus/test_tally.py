@@ -1,7 +1,5 @@
 """Conclusions from sets of answers."""
 
-from __future__ import annotations
-
 from itertools import product
 
 import pytest

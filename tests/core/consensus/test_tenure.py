@@ -1,7 +1,5 @@
 """The chain of tenures, and the names of roles."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.tenure import (

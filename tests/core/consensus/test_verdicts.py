@@ -1,7 +1,5 @@
 """What an operation concludes from the current tenure: also about its earlier attempts, and slots."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.ballot import ZERO

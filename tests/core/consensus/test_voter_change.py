@@ -1,7 +1,5 @@
 """Which voters a change request adds and removes."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

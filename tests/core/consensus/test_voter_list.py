@@ -1,7 +1,5 @@
 """Voter records, and quorums of single and joint voter sets."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

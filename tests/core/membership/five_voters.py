@@ -1,7 +1,5 @@
 """Five simulated voters before a rescue. The ledger of n1 is a file."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing

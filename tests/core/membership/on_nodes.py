@@ -1,7 +1,5 @@
 """What the tests of the voter list on real agents share."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from polity_cli.core.voter.ledger import Ledger

@@ -1,7 +1,5 @@
 """What `polity voters` advises in each state of the voters."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.voter_list import VoterList

@@ -3,8 +3,6 @@
 Of six voters only one can be spared, the first by name. So the node that must stay has the lower number.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """A node cannot leave its cluster while a command of `polity run` may still be running."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

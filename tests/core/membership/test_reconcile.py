@@ -1,7 +1,5 @@
 """When the voter set must change to match the cluster, and for how long a node may be absent."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from pathlib import Path

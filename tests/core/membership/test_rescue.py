@@ -1,7 +1,5 @@
 """`polity voters rescue`: the new cluster, the kept files, refused rescues, and returning voters."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import closing

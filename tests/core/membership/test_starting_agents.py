@@ -30,7 +30,7 @@ def elect(session):
         starting_agents = StartingAgents(session)
         try:
             return elect_role(session, "a", deadline=deadline)
-        except (NoQuorum, FoundingRefused):
+        except NoQuorum, FoundingRefused:
             if not starting_agents.await_change(deadline):
                 raise
 

@@ -1,7 +1,5 @@
 """Voter changes, including concurrent ones, and the errors they raise."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The hook as Serf starts it, on a node with a state directory of its own."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Replacing the voter of a ledger."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

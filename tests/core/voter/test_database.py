@@ -1,7 +1,5 @@
 """The database of a ledger: durable before the reply, with a short log, shared by several processes."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import itertools

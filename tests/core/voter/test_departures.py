@@ -1,7 +1,5 @@
 """Which voters a hook has seen leave."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.voter.departures import Departures

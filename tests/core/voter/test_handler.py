@@ -1,7 +1,5 @@
 """The request handler: replies only after the commit, refusals, lists, and malformed messages."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

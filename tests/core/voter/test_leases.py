@@ -1,7 +1,5 @@
 """The leases in a ledger: they count down, and outlast a reboot and a new voter."""
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The ledger: transactions on disk and in memory, its serial, and rollbacks."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import sqlite3

@@ -1,7 +1,5 @@
 """The pages of records in a ledger: in any order, of any size, and after wrong ones."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Registers and histories in a ledger, and the forgotten roles that it leaves behind."""
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 

@@ -1,7 +1,5 @@
 """The file of a ledger: its path, its creation, and what can be wrong with it."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import multiprocessing

@@ -1,7 +1,5 @@
 """How a voter receives, adopts and serves a voter record."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """Records, messages and ledgers that have entered a voter list."""
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.quorum import SimpleMajority
 from polity_cli.core.consensus.rollback import serial_entry

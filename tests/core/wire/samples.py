@@ -1,7 +1,5 @@
 """The longest message of each kind, and ways to damage encoded ones."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

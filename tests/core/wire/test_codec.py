@@ -1,7 +1,5 @@
 """Encoded messages: they can be decoded, fit into Serf's, and invalid bytes are Garbled."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import get_args

@@ -1,7 +1,5 @@
 """What all decoders check alike: the end of the bytes, their length, texts and the version."""
 
-from __future__ import annotations
-
 import tracemalloc
 
 import pytest

@@ -1,7 +1,5 @@
 """Encoded voter records: each has one encoding and one digest, and is sent in pages."""
 
-from __future__ import annotations
-
 import random
 
 import msgpack

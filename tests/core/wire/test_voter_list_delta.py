@@ -1,7 +1,5 @@
 """Records encoded as deltas: they can be restored, fit into a message, and invalid ones are Garbled."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import msgpack

@@ -4,8 +4,6 @@
 Generated from click's command objects, not from the help screens, whose layout changes between versions.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import textwrap

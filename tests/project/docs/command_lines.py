@@ -1,7 +1,5 @@
 """Checks the command lines that pages and samples show."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

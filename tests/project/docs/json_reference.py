@@ -6,8 +6,6 @@ separated by `|`, or the name of an object in PARTS. A trailing `?` allows null,
     python -m tests.project.docs.json_reference > docs/reference/json.md
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """docs/operations/troubleshooting.md quotes the program's messages exactly."""
 
-from __future__ import annotations
-
 import ast
 import re
 from pathlib import Path

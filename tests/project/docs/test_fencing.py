@@ -1,7 +1,5 @@
 """The examples of docs/guides/fencing.md work."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Runs the SQL of docs/guides/fencing.md in a real PostgreSQL, with two holders at once."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """docs/reference/json.md, and the table of JSON keys that answers are checked against."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

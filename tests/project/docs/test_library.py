@@ -1,7 +1,5 @@
 """docs/guides/library.md: its examples run, in order, and print what the page says they print."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The files, links and commands that the README and docs/ mention exist."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

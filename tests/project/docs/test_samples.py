@@ -3,8 +3,6 @@
 `tests/real/samples/` runs them.
 """
 
-from __future__ import annotations
-
 import configparser
 import re
 import shlex

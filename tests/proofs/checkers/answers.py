@@ -3,8 +3,6 @@
 `history.py` judges verdicts, terms and holders by their order. This judge covers the other fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from polity_cli.core.consensus.ballot import ID_BYTES

@@ -4,8 +4,6 @@ A command names no claims, and one that was killed has answered nothing. An answ
 such as by its exit code, is refused here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -24,8 +24,6 @@ Simulations know the claims of operations. Without them, a tenure is known by it
 shares no arithmetic with the code that it judges.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 

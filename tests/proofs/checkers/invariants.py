@@ -3,8 +3,6 @@
 The monitors of simulations check them while a schedule runs, the model checkers in every state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from polity_cli.core.consensus.ballot import CLASSIC

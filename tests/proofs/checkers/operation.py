@@ -1,7 +1,5 @@
 """The operations that the judges judge, as their users saw them."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Random histories that are linearizable, and a brute-force judge to compare the fast one with."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -16,8 +16,6 @@ may run for an instant after both wake up. The tests say which nodes they paused
 exception applies only to commands of these nodes, and only for that instant. R3 has no exception.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """What a history says of each term: which operation made it, who held it, and whether the times allow it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from polity_cli.core.consensus.operation import Purpose, Verdict

@@ -1,7 +1,5 @@
 """Answers of commands become operations; an answer that contradicts itself is refused."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The history checker accepts good histories, and rejects bad ones for the right reason."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from random import Random
 

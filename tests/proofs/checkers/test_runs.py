@@ -1,7 +1,5 @@
 """The checker of runs accepts good histories, and rejects bad ones for the right reason."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.checkers.operation import Violation

@@ -1,7 +1,5 @@
 """The voter set checker rejects each bad history for the right reason, and accepts good ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.checkers.operation import Violation

@@ -3,8 +3,6 @@
 Each made one term at most, or two if it is a transfer or forgets the role.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ A command that only shows the voter list may be behind, for example on a node th
 those commands is not judged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 

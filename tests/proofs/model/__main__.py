@@ -7,8 +7,6 @@ the name ends with `@direct` or `@both-ways`. The exit code is 1 if a promise is
 it are printed. Names that start with `heartbeats/` are those of the timed model of beats.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -1,7 +1,5 @@
 """Ids that tell which operation drew them, and the orders in which ballots can be."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import permutations
 

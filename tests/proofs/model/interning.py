@@ -1,7 +1,5 @@
 """Small numbers in place of large values, so that states are tuples of integers."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from typing import Generic, TypeVar
 

@@ -1,7 +1,5 @@
 """Explores several cases at once: a process for each order of a case's ballots."""
 
-from __future__ import annotations
-
 import multiprocessing
 from collections.abc import Iterator, Sequence
 

@@ -4,8 +4,6 @@ The first violation that it finds has the fewest steps. A search that need not t
 keeps of each state only a few bytes: all of it, not a hash, so that no state is mistaken for another.
 """
 
-from __future__ import annotations
-
 import gc
 import resource
 import time

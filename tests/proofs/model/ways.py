@@ -9,8 +9,6 @@ and before each of its steps a proposer may find that it reaches the voters by t
 may be lost, so this includes voters that only one way reaches, for a while or for good.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.operation import RetryTiming
 from polity_cli.core.voter import handler

@@ -1,7 +1,5 @@
 """Bugs in what a voter does with a message."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import acceptor, proposer, tally

@@ -1,7 +1,5 @@
 """The checks that find planted bugs."""
 
-from __future__ import annotations
-
 import io
 import tempfile
 from collections.abc import Callable

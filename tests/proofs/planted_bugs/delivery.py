@@ -1,7 +1,5 @@
 """Bugs outside the rules: in the request handler, the ledgers, the wire format, and where ids come from."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

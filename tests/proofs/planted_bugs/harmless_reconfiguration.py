@@ -1,7 +1,5 @@
 """Changes of the reconfiguration that look like bugs and are none."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import messages as m

@@ -1,7 +1,5 @@
 """Bugs in the rules for old horizons. Those horizons come from `tests/proofs/simulator/raising/`."""
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import acceptor, horizon, listing, tally
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.messages import Announce

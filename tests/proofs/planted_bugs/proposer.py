@@ -1,7 +1,5 @@
 """Bugs in what an operation makes of its answers, what it reports, and how it tries again."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

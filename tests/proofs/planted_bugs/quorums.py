@@ -1,7 +1,5 @@
 """Bugs in what a set of answers means: who counts, how many are enough, what may have been chosen."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Bugs in changes of the voter list."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The list of planted bugs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from importlib import import_module
 from typing import NamedTuple

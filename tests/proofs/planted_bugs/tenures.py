@@ -1,7 +1,5 @@
 """Bugs in what a tenure remembers, such as slots, and in transfers."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import verdicts

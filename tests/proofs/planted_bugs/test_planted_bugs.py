@@ -3,8 +3,6 @@
 `pytest -s` prints how each bug shows itself.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

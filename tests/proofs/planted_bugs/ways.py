@@ -3,8 +3,6 @@
 A test explores their cases with fewer ways too, and must find nothing there.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import carry_over, inventory, listing, proposer, reconfiguration
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.operation import RetryTiming

@@ -3,8 +3,6 @@
 The exit code is 1 if a promise is broken, a planted bug is not found, or a harmless change is accused.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -7,8 +7,6 @@ there is time for. Each has the next of all shapes; with `--changes`, the next o
 voter list changes. Both stop at the first schedule that fails, and print how to replay it.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

@@ -4,8 +4,6 @@ A schedule fails if it breaks a promise, if any exception is raised (in a judge 
 within `LIMIT_S` of processor time, which a busy machine does not use up.
 """
 
-from __future__ import annotations
-
 import gc
 import itertools
 import multiprocessing

@@ -4,8 +4,6 @@ After each message it shows the ledgers that may have changed to the monitors (`
 judges what the operations answered (`tests/proofs/checkers/`).
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable

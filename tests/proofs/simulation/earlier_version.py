@@ -4,8 +4,6 @@ They know no message about several roles and no horizon. They store a record's h
 of its tenure that means nothing to them, and find it there after the upgrade.
 """
 
-from __future__ import annotations
-
 from random import Random
 
 from polity_cli.core.consensus import messages as m

@@ -3,8 +3,6 @@
 Under the shipped rules each ends well.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from polity_cli.core.consensus import operation

@@ -1,7 +1,5 @@
 """Lists of all roles, by the shipped client on the simulated network, and a judge of what they show."""
 
-from __future__ import annotations
-
 from polity_cli.core.client import queries
 from polity_cli.core.client.broadcast import Broadcaster
 from polity_cli.core.consensus.machine import Randomness

@@ -11,8 +11,6 @@ for it at one ballot; at a fast ballot a fast quorum, and only where there is a 
 S3, that outcomes are linearizable, is judged on the whole history of a role (`tests/proofs/checkers/`).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple

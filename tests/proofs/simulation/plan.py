@@ -12,8 +12,6 @@ How often each thing happens is drawn too, so that there are schedules with few 
 operation draws its ids from a seed of its own, so that leaving one out changes nothing in the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from enum import Enum
 from random import Random

@@ -5,8 +5,6 @@ nodes are alive. A coordinator must first bring about the voter list that is wan
 election must succeed for each role, even if they begin with the first voter list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ One seed makes one schedule, the same every time. After the faults of a schedule
 (`quiet_phase.py`), in which operations must end with an answer. Then all answers are judged.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Protocol

@@ -8,8 +8,6 @@ has reached only some voters. It may go on much later, and each of its messages 
 many.
 """
 
-from __future__ import annotations
-
 import sys
 from random import Random
 

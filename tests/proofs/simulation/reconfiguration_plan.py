@@ -4,8 +4,6 @@ There are one to three coordinators, which want the same voters or different one
 knows the newest voter list or only the first one, and may die after any step. Operations go on all the time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 

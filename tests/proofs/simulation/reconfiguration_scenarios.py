@@ -3,8 +3,6 @@
 Under the shipped rules each ends well.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 from polity_cli.core.consensus import operation

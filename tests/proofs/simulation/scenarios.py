@@ -4,8 +4,6 @@
 rule that closes the hole taken out (`tests/proofs/planted_bugs/`), the judge refuses them.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.operation import OperationPhase, Verdict
 from tests.proofs.simulation.scripted import Scenario, Script, scenario

@@ -13,8 +13,6 @@
 Nothing else arrives. `script.transcript` is the conversation, for people.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import NamedTuple

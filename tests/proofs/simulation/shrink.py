@@ -6,8 +6,6 @@ Hildebrandt, 2002) leaves out as many decisions as it can: whole operations firs
 the rest. A parcel is lost if its delivery was left out.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Ledgers in SQLite files, as nodes have them, for random schedules."""
 
-from __future__ import annotations
-
 import sqlite3
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`python -m tests.proofs.simulation`, as a command: what it prints, and its exit code."""
 
-from __future__ import annotations
-
 import sys
 
 import pytest

@@ -1,7 +1,5 @@
 """Voter changes while the voters are upgraded one by one."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus import horizon

@@ -1,7 +1,5 @@
 """The monitors refuse what breaks S1, S2 or S5, and nothing else."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.ballot import ZERO, Ballot

@@ -1,7 +1,5 @@
 """Random scripts about a forgotten role."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.ballot import ZERO

@@ -3,8 +3,6 @@
 More of the random ones: `python -m tests.proofs.simulation --changes --random 10000`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

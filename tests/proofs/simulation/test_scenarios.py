@@ -4,8 +4,6 @@ After a change of the rules, `pytest --regenerate-scenarios` writes the files in
 difference: each changed line needs an explanation.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

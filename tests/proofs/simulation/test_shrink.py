@@ -1,7 +1,5 @@
 """A schedule that violates an invariant is shrunk to a readable one with the same violation."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.checkers.operation import Violation

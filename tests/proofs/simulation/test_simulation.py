@@ -5,8 +5,6 @@ more schedules with `pytest tests/proofs/simulation --schedules 100000 --first-s
 `python -m tests.proofs.simulation --random 100000`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

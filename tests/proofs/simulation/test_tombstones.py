@@ -1,7 +1,5 @@
 """The current coordinator handles unfinished changes and known bugs of commit 290e780."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import subprocess

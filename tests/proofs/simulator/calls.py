@@ -1,7 +1,5 @@
 """Short ways to run an operation on a `Cluster`, from a node and with the record that this node has."""
 
-from __future__ import annotations
-
 from functools import partial
 from types import SimpleNamespace
 from unittest import mock

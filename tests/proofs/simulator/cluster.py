@@ -9,8 +9,6 @@ nodes, and each answer takes ROUND_TRIP_S. `calls.py` has short ways to run an o
 `sessions.py` lets whole sessions and commands reach the cluster.
 """
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 
 from polity_cli.core.client.broadcast import Broadcaster

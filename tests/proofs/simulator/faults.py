@@ -7,8 +7,6 @@ random numbers of the network, so that one seed decides everything. Each counts 
 adds them up by kind.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from enum import Enum

@@ -1,7 +1,5 @@
 """A ledger in memory, for simulations."""
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import nullcontext
 from fnmatch import fnmatchcase

@@ -22,8 +22,6 @@ Messages travel by Serf queries and, between nodes with an agent, directly (`por
     start_agent, stop_agent    without its agent, a node's voter answers only Serf queries, as the hook does
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable
 from random import Random
@@ -344,7 +342,7 @@ class SimNet:
         ledger = crashing(place.ledger) if point is Point.BEFORE_SAVE else place.ledger
         try:
             reply = self._answer(ledger, parcel.data, *((REPLY_BYTES,) if is_direct else ()))
-        except (Crash, LedgerError, codec.Garbled):
+        except Crash, LedgerError, codec.Garbled:
             reply = None
         if point is not None:
             self.crash(parcel.target, f"dies {point.value}")

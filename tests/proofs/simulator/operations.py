@@ -5,8 +5,6 @@ on the same networks: by answers that arrive, by an alarm, and by the time limit
 can die after any step, and its clock may run faster or slower than others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from math import inf
 from typing import Any

@@ -4,8 +4,6 @@ The shipped `DirectNetwork` chooses between the ways here too. Only what is belo
 connection to the agent (`agent.py`), and Serf's queries.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from polity_cli.core.consensus.messages import Announce, Query

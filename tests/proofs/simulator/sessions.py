@@ -8,8 +8,6 @@
 Only Serf's agents, the ledgers' files and the clocks are replaced. `simulated` is a fixture for all tests.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import ExitStack, nullcontext
 from math import inf

@@ -1,7 +1,5 @@
 """The real code chooses between direct connections and Serf in the simulator."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import pytest

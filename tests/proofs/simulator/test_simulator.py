@@ -1,7 +1,5 @@
 """The simulator itself: time, faults one by one, and nodes that die."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from random import Random
 

@@ -1,7 +1,5 @@
 """Three voters on a simulated network, for the tests of the simulator."""
 
-from __future__ import annotations
-
 from polity_cli.core.client.broadcast import Broadcaster
 from polity_cli.core.client.run_operation import run_operation
 from polity_cli.core.consensus.operation import Order, Outcome, Purpose

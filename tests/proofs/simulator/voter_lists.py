@@ -3,8 +3,6 @@
 Voter 2 runs on node n2. If that node loses its ledger, voter 102 takes the place of voter 2.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from typing import NamedTuple
 

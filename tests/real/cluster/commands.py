@@ -1,7 +1,5 @@
 """Commands on the nodes of a cluster, one or many at once, and readers of their ledgers."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import subprocess

@@ -1,7 +1,5 @@
 """Starts `polity run` on nodes, with commands that show whether they are alive."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence

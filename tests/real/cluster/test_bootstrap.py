@@ -1,7 +1,5 @@
 """`polity found` on real agents: refused, interrupted or concurrent. It creates at most one cluster."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing
 

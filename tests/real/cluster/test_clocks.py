@@ -1,7 +1,5 @@
 """Wall clocks that jump by hours and years, forwards and back. Intervals do not depend on them."""
 
-from __future__ import annotations
-
 import itertools
 import subprocess
 import sys

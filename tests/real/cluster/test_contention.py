@@ -1,7 +1,5 @@
 """Concurrent elections and recalls: one candidate wins, and the others learn its name."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """A node with a full disk: its voter stops answering, commands explain why, and no data is lost."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Elections, recalls and queries on real agents, each by a command."""
 
-from __future__ import annotations
-
 import time
 from contextlib import ExitStack
 from datetime import datetime

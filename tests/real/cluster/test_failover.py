@@ -1,7 +1,5 @@
 """Failover on real agents: only roles with a [roles.NAME] table move away from failed nodes."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from contextlib import ExitStack

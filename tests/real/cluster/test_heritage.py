@@ -1,7 +1,5 @@
 """Failures that were measured with the package of 2014 and that only real agents can rule out."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

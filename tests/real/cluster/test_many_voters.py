@@ -4,8 +4,6 @@ The number of voters determines the size of records and the number of pages and 
 its square, so `--voters 100`, the most that polity enrols, takes minutes.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.devcluster import DevCluster

@@ -1,7 +1,5 @@
 """Without a quorum, commands quickly list the unresponsive voters and say if they may still take effect."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest

@@ -1,7 +1,5 @@
 """Ledgers that were rolled back or copied: voters refuse them, and commands say how to replace them."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

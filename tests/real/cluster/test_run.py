@@ -1,7 +1,5 @@
 """`polity run` on real agents: a command runs only while its node holds the role."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

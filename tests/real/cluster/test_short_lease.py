@@ -1,7 +1,5 @@
 """A command with `--lease 2` outlives a failure of either of its node's agents, Serf's or polity's."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 from collections.abc import Iterator

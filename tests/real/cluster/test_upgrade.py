@@ -1,7 +1,5 @@
 """A cluster that is upgraded node by node from the latest release elects at each step."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

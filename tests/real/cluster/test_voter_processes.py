@@ -1,7 +1,5 @@
 """Agents and hooks on real Serf agents: on the same node, stopped under load, and with invalid messages."""
 
-from __future__ import annotations
-
 import random
 import threading
 from collections.abc import Iterator

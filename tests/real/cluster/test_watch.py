@@ -1,7 +1,5 @@
 """`polity watch` on real agents: it reports every change, whatever is lost or killed meanwhile."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Starts watchers on nodes, and reads what they have delivered."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

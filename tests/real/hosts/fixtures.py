@@ -1,7 +1,5 @@
 """Fixtures for hosts in namespaces. The tests are skipped if this machine cannot create them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The floating address of docs/guides/recipes/virtual-ip.md on a site, for its tests and its benchmark."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Steps on all hosts of a site that several tests share."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -19,8 +19,6 @@ Everything ends with the process that started it, like in `tests/real/netns/name
 `obstacle` returns what is missing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import os

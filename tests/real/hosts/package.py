@@ -1,7 +1,5 @@
 """Runs the tools that build, check and unpack Debian's package."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Reads the commands that pages of the manual tell the user to type."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

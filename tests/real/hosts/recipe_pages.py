@@ -1,7 +1,5 @@
 """Reads the commands that the pages in docs/guides/recipes tell the user to type."""
 
-from __future__ import annotations
-
 import re
 
 from tests.real.hosts.machine import ROOT

@@ -4,8 +4,6 @@ Prints a line for each server, and exits with 1 if any has failed. Needs root an
 builds a Debian with all the packages. Delete that folder after a change of the table's packages.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

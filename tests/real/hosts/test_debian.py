@@ -1,7 +1,5 @@
 """The package on three new Debian machines: installed, used and removed by the commands of the manual."""
 
-from __future__ import annotations
-
 import re
 from concurrent.futures import ThreadPoolExecutor
 

@@ -1,7 +1,5 @@
 """virtual-ip.md on three hosts: the address returns after each fault, and is never on two hosts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """`polity job` on three hosts with systemd."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import time

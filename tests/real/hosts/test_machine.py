@@ -1,7 +1,5 @@
 """The faults that test hosts simulate are as severe as the recipe tests assume."""
 
-from __future__ import annotations
-
 import socket
 
 import pytest

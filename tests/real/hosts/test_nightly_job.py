@@ -3,8 +3,6 @@
 `test_jobs.py` has the timer itself start a job.
 """
 
-from __future__ import annotations
-
 import time
 
 import pytest

@@ -1,7 +1,5 @@
 """The built package, without a machine of its own: its form, its upgrades, and Ubuntu's versions."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The procedures for changing nodes in docs/operations/nodes.md work as written."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

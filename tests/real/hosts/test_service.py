@@ -1,7 +1,5 @@
 """`polity service` on three hosts with systemd: a managed unit runs on one host, whatever happens."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import closing

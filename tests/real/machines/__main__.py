@@ -4,8 +4,6 @@ Prints a line for each event, and exits with 1 at the first that goes wrong. Nee
 `scripts/setup --all` installs, and the packages qemu-system-x86, qemu-utils and tgt.
 """
 
-from __future__ import annotations
-
 import argparse
 import contextlib
 import shutil
@@ -74,7 +72,7 @@ def try_events(runner: Runner, words: list[str]) -> None:
         runner.bootstrap()
         runner.run(*words)
         runner.finish()
-    except (AssertionError, OSError):
+    except AssertionError, OSError:
         for machine in runner.site.machines:
             with contextlib.suppress(AssertionError, OSError):
                 machine.do("journalctl --lines=300")  # into the transcript

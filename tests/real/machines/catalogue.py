@@ -3,8 +3,6 @@
 Each module of events has a table `EVENTS`, from a subclass of `MachineScenario` to its events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the trial sees for itself: where the work is, and what has become of commits and file system."""
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import deque

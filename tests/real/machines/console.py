@@ -9,8 +9,6 @@ Each connection sends Python, and gets its output. The machines are off until `r
     socat -t 3600 - /root/site <<<'exit()'
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import importlib
@@ -41,7 +39,7 @@ def _execute(connection: socket.socket, names: dict[str, object]) -> None:
     with connection.makefile("rw") as stream, contextlib.redirect_stdout(stream):
         try:
             exec(stream.read(), names)
-        except (Exception, KeyboardInterrupt):  # noqa: BLE001 - the site outlasts any order
+        except Exception, KeyboardInterrupt:  # noqa: BLE001 - the site outlasts any order
             traceback.print_exc(file=stream)
 
 

@@ -1,7 +1,5 @@
 """A pause under `--fence watchdog`. It may damage the disk, so this trial has no data to lose."""
 
-from __future__ import annotations
-
 from tests.real.machines.trial import MachineScenario
 
 _WARNING = "pausing this virtual machine"

@@ -1,7 +1,5 @@
 """What happens to the machines, and what must follow. Any reset that an event does not expect is an error."""
 
-from __future__ import annotations
-
 from tests.real.hosts import recipe_pages
 from tests.real.machines.trial import LVM, Docker, MachineScenario, Podman, PostgreSQL
 

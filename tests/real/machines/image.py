@@ -1,7 +1,5 @@
 """Builds the system disk that the machines start from: Debian 12 with all packages but polity."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Tests `--fence disk` on LIO, the iSCSI target of the Linux kernel, as Debian's targetcli sets it up."""
 
-from __future__ import annotations
-
 import re
 
 from polity_cli.services.units.storage.interface import Storage

@@ -4,8 +4,6 @@ The machines run DRBD 8.4.11 and drbd-utils 9.22 from Debian 12. Pinning, and lo
 packet of a resynchronization, are tested only in simulation.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """Disk maintenance below a running mirror: replacing, growing and verifying disks, and taking DRBD down."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """What db3 shows to people and programs: its page, its metrics and its messages."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

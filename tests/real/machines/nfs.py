@@ -4,8 +4,6 @@ The client is a network namespace on db2, whose own card is plugged into the clu
 a third machine, so only db1 may lose its power.
 """
 
-from __future__ import annotations
-
 from tests.real.hosts import recipe_pages
 from tests.real.machines import events, image
 from tests.real.machines.checkers import check_file_system

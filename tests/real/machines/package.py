@@ -1,7 +1,5 @@
 """Makes the Debian package for the machines. It brings its bytecode, which is slow to compile there."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Runs events on a site, and sets up the trial that each of them needs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests.real.machines import catalogue, package

@@ -3,8 +3,6 @@
 The tests with LIO do not restart the storage server.
 """
 
-from __future__ import annotations
-
 import re
 
 from tests.real.hosts import recipe_pages

@@ -1,7 +1,5 @@
 """What happens to machines with `--fence disk`. After each event, only the holder can write."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 

@@ -5,8 +5,6 @@ In a machine, /dev/vdb is the shared disk, and /dev/vdc an empty disk of its own
 A third machine is the storage server for the LIO tests, and is switched off otherwise.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """The iSCSI targets tgt and LIO. The machines reach them with open-iscsi, over one path or two."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sets up a recipe by the commands on its page, and judges each event that happens to it."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -6,8 +6,6 @@ commands under `polity run` and judges what they recorded; with even seeds the r
 leases.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import tempfile

@@ -10,8 +10,6 @@ reach every agent despite cuts between the nodes. Serf agents and `polity agent`
 node.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 import subprocess

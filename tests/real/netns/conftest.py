@@ -6,8 +6,6 @@ All tests share one cluster for each size and kind of voter; it is healed before
 the required tools the tests are skipped, but with CI=true they fail.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
 
@@ -75,7 +73,7 @@ def young_field(request: pytest.FixtureRequest, networks: None) -> Iterator[Reco
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     try:
         yield
         for field in item.stash.get(_FIELDS, []):

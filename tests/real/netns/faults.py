@@ -1,7 +1,5 @@
 """Faults of a network, as data and as rules for the bridge that forwards its packets."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 

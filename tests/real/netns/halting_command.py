@@ -7,8 +7,6 @@ A test can then resume or kill it exactly between the two phases of an operation
 shipped command.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

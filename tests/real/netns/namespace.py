@@ -9,8 +9,6 @@ the same time do not disturb each other: each has its own 10.77.0.0/24.
 This needs root, `ip` and `nft`; `obstacle` returns what is missing.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

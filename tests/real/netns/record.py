@@ -1,7 +1,5 @@
 """The history of all commands with their answers and times, for the judge, and its summary."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,7 +1,5 @@
 """A cluster with the record of one test's commands and faults."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from time import monotonic

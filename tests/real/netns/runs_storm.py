@@ -8,8 +8,6 @@ with short leases take the roles over. There the voter list changes too, and age
 latest release take part. In both kinds, faults must have hit holders that only beats had renewed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

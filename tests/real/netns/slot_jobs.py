@@ -4,8 +4,6 @@ Each node asks for each slot as soon as it is up within its time, and until the 
 for a slot before the one before it is used, and each slot must be run, or its end must be told.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Mapping, Sequence

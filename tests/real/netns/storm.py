@@ -5,8 +5,6 @@ storm. The judge checks the whole history; no single answer is expected. After t
 and elections must work.
 """
 
-from __future__ import annotations
-
 import contextlib
 import threading
 import time

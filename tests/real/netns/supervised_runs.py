@@ -10,8 +10,6 @@ The time limits match the tables in CONFIG: every command has ended when agents 
 command is paused first and resumed first, which is the worst order.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

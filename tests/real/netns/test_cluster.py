@@ -1,7 +1,5 @@
 """The test networks: partitions and packet loss work, and a killed test run leaves nothing behind."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Failover during a partition: the majority takes over the minority's roles, and nothing runs twice."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import cast
 

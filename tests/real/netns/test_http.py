@@ -1,7 +1,5 @@
 """A partitioned holder fails its load balancer check before another node reports holding the role."""
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """Random packet loss: elections take longer, but none hangs and all answers are true."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.cluster.commands import NO, OK, UNKNOWN, VACANT, describe

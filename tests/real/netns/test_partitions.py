@@ -1,7 +1,5 @@
 """Partitions before, during and after an election: only a majority decides."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.cluster.commands import NO, NO_QUORUM, OK, UNKNOWN, Answer, describe

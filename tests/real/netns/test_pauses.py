@@ -3,8 +3,6 @@
 One cluster has five roles, and the holder of each role has another process paused at the same time.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

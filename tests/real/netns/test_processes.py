@@ -1,7 +1,5 @@
 """Killed and paused processes: Serf, voters, whole nodes, and candidates between their two phases."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.cluster.commands import NO, NO_QUORUM, OK, SERF, UNKNOWN, VACANT, Answer, describe

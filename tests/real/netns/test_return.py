@@ -1,7 +1,5 @@
 """Nodes that return: one after many terms, or all nodes after all were killed."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.cluster.commands import NO, NO_QUORUM, OK

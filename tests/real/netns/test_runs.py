@@ -3,8 +3,6 @@
 The other tests use two containers of one node, which are two network namespaces.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Cron jobs with random faults. `python -m tests.real.netns` does it for longer."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.real.netns.recorded_cluster import RecordedClusters

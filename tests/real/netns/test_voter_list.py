@@ -1,7 +1,5 @@
 """The voter set changes from three nodes to seven and to three others, during elections and recalls."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

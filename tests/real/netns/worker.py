@@ -7,8 +7,6 @@ STATE, unless that is empty, and records the result. `tests/proofs/checkers/runs
 It imports only the standard library because it is started often.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Rolling reboots that take too long for CI: `scripts/test --release tests/real/samples/reboot_trials.py`."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

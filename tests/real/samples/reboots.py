@@ -1,7 +1,5 @@
 """Hosts that reboot when they are told to, and what the tests of rolling reboots share."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

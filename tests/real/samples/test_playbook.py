@@ -1,7 +1,5 @@
 """The sample playbook, on three hosts with Serf and polity but without configuration."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -3,8 +3,6 @@
 `reboot_trials.py` has the cases that take too long for CI.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time

@@ -1,7 +1,5 @@
 """The samples on three hosts, installed by the commands of the manual, do what the manual says."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The process that the hook starts to manage roles."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

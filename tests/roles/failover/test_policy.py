@@ -1,7 +1,5 @@
 """When a node replaces a holder or requests a vacant role, as a function of what it observes."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.config.failover import FailoverPolicy

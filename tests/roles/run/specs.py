@@ -1,7 +1,5 @@
 """Held roles and runners for tests, on a node whose agent does not answer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from signal import SIGTERM

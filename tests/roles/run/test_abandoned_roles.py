@@ -1,7 +1,5 @@
 """Roles that killed runs have left held."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """How long a new holder waits for an earlier command, according to the leases that voters report."""
 
-from __future__ import annotations
-
 from typing import cast
 
 import pytest

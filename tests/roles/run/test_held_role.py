@@ -1,7 +1,5 @@
 """How a held role is confirmed and released."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The locks and the files of runs on one node."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

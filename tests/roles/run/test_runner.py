@@ -1,7 +1,5 @@
 """The runner without a cluster. `tests/real/cluster/test_run.py` tests it with one."""
 
-from __future__ import annotations
-
 import errno
 import os
 import signal

@@ -1,7 +1,5 @@
 """The limits of a job."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.errors import BadInput

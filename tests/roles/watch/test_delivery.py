@@ -1,7 +1,5 @@
 """Delivery workers: in order, at least once, again after failures, and independent of each other."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

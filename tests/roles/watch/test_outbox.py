@@ -1,7 +1,5 @@
 """The outbox: no change is lost, whatever happens to the process and the disk."""
 
-from __future__ import annotations
-
 import json
 import os
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What wakes the poller, what it asks, and what it puts into the outbox."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import contextmanager
 from functools import partial

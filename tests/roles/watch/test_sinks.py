@@ -1,7 +1,5 @@
 """The sinks for stdout and for a command."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

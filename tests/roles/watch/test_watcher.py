@@ -1,7 +1,5 @@
 """A complete watcher: several sinks, shutdown, and a restart after a kill."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

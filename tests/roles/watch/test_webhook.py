@@ -1,7 +1,5 @@
 """Webhooks: what is sent, what confirms a delivery, and that no change is lost while the server is down."""
 
-from __future__ import annotations
-
 import codecs
 import json
 import os

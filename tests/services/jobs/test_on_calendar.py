@@ -1,7 +1,5 @@
 """A timer fires at the times of `--slot`. systemd itself says when the timer fires."""
 
-from __future__ import annotations
-
 import random
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What `polity service` refuses before it asks systemd. tests/real/hosts/test_service.py has the rest."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -4,8 +4,6 @@ The file `STATE.clock`, beside the state directory of the node, has the error in
 use, so a test can step the clock of one node while its processes run. Monotonic clocks stay right.
 """
 
-from __future__ import annotations
-
 import datetime as datetimes
 import os
 import time

@@ -108,7 +108,7 @@ class AnnouncementRouter:
         view = self._reachability.view
         return [node for node in view.non_voters & view.alive if node in self._links]
 
-    def _send_to_non_voters(self, delivery: "_AnnouncementDelivery") -> None:
+    def _send_to_non_voters(self, delivery: _AnnouncementDelivery) -> None:
         nodes = self._non_voters()
         if len(nodes) <= FEW_NON_VOTERS:
             self._send(delivery, nodes)
@@ -125,7 +125,7 @@ class AnnouncementRouter:
                 if not link.is_connected:
                     await asyncio.sleep(_CONNECT_PAUSE_S)
 
-    def _send(self, delivery: "_AnnouncementDelivery", nodes: Collection[str]) -> None:
+    def _send(self, delivery: _AnnouncementDelivery, nodes: Collection[str]) -> None:
         links = {node: self._links[node] for node in nodes if node not in delivery.reached}
         for node, link in links.items():
             link.ask(delivery.message, partial(self._on_answer, delivery, node, link))
@@ -133,7 +133,7 @@ class AnnouncementRouter:
             asyncio.get_running_loop().call_later(_CHECK_AFTER_S, self._probe_unacknowledged, delivery, links)
 
     def _on_answer(
-        self, delivery: "_AnnouncementDelivery", node: str, link: Link, answer: bytes | None
+        self, delivery: _AnnouncementDelivery, node: str, link: Link, answer: bytes | None
     ) -> None:
         if answer is None:
             return
@@ -143,7 +143,7 @@ class AnnouncementRouter:
             delivery.needs_relay = False
             link.ask(RELAY + self._node.encode() + b"\0" + delivery.message, lambda answer: None)
 
-    def _probe_unacknowledged(self, delivery: "_AnnouncementDelivery", links: Mapping[str, Link]) -> None:
+    def _probe_unacknowledged(self, delivery: _AnnouncementDelivery, links: Mapping[str, Link]) -> None:
         """Probe unreachable nodes that have not acknowledged. A node that is only slow has the message."""
         for node in links.keys() - delivery.reached:
             link = self._links.get(node)

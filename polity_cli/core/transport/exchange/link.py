@@ -171,7 +171,7 @@ class Link:
                 self.refused_since_s = inf
                 with closing(self._connection):
                     await self._exchange_messages(self._connection)
-            except (ConnectionError, EOFError):
+            except ConnectionError, EOFError:
                 self.refused_since_s = min(self.refused_since_s, monotonic())
                 if self.is_connected:
                     self._on_lost()

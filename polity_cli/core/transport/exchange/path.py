@@ -58,7 +58,7 @@ def read_tcp_info(sock: socket.socket) -> TcpInfo | None:
         return TcpInfo(
             *_TCP_INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size))
         )
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
 
 

@@ -53,7 +53,7 @@ class RunParts(NamedTuple):
         reporter: Reporter,
         rescues: RescueWatch,
         is_nested: Callable[[], bool],
-    ) -> "RunParts":
+    ) -> RunParts:
         """Create the parts of a new run."""
         progress = RunProgress(spec.role)
         waiter = Waiter(spec, client, frontend)

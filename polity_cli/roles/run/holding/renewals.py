@@ -66,7 +66,7 @@ class Renewals:
             self._log_order(order)
         return order
 
-    def continued_in(self, tenure: Tenure) -> "Renewals":
+    def continued_in(self, tenure: Tenure) -> Renewals:
         """Stop these renewals, and start and return new ones for a later tenure of the same holder."""
         self.confirmer.stop()
         self.holder.on_new_term(tenure.term, boottime_s())

@@ -28,7 +28,7 @@ class _PipeEnd(NamedTuple):
     inode: int
     is_for_writing: bool
 
-    def opposite(self) -> "_PipeEnd":
+    def opposite(self) -> _PipeEnd:
         return self._replace(is_for_writing=not self.is_for_writing)
 
 

@@ -153,7 +153,7 @@ def release_abandoned(session: Session, settings: Settings, roles: Container[str
                     _halt(session, lock, record, Deadline(QUERY_TIMEOUT_S), has_ended=record.is_idle)
                     continue
                 was_held = _recall(session, record, Deadline(QUERY_TIMEOUT_S))
-        except (NoQuorum, OutcomeUnknown):
+        except NoQuorum, OutcomeUnknown:
             continue  # the next check retries
         lock.clear()
         if was_held:

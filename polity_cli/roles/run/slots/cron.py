@@ -224,14 +224,14 @@ def zone_named(name: str) -> tzinfo | None:
         return _system_zone()
     try:
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, OSError, ValueError):
+    except ZoneInfoNotFoundError, OSError, ValueError:
         return None
 
 
 def _system_zone() -> tzinfo:
     try:
         return _load_zone_file(ZONE_FILE)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return UTC
 
 

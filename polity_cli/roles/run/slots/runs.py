@@ -133,7 +133,7 @@ class SlotRun(NamedTuple):
         """Whether other voters may know more about how the command ended."""
         return self.fate is SlotOutcome.UNKNOWN or (self.fate is SlotOutcome.CUT_OFF and not self.reason)
 
-    def settled_by(self, current: Tenure) -> "SlotRun":
+    def settled_by(self, current: Tenure) -> SlotRun:
         """Return this run with the exit code from `current`, if the log does not show how it ended."""
         if self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None:
             return self._replace(fate=SlotOutcome.ENDED, exit_code=current.exit_code)
@@ -146,7 +146,7 @@ class SlotRun(NamedTuple):
             self.fate in (SlotOutcome.RUNNING, SlotOutcome.PAUSED, SlotOutcome.UNKNOWN) or self.exit_code == 0
         )
 
-    def ended(self, reason: str, at: int) -> "SlotRun":
+    def ended(self, reason: str, at: int) -> SlotRun:
         """Return a copy of this run, updated for a tenure that ended at `at` with `reason`."""
         ending = ending_of(reason)
         if ending.is_complete:
@@ -375,7 +375,7 @@ def slot_not_run_error(session: Session, spec: RunSpec, current: Tenure | None =
                 log = read_log(session, spec.role, current, 1, deadline=deadline, counts=counts)
                 runs = slot_runs(log, current)
             runs = with_lease_expiry(session, spec.role, current, runs, deadline=deadline)
-    except (NoQuorum, SerfError):
+    except NoQuorum, SerfError:
         runs = [] if current is None else slot_runs([], current)
     return _used_slot_error(runs, spec, slot, session.node)
 
@@ -386,7 +386,7 @@ def _known_runs(session: Session, role: str, slot: Slot, current: Tenure) -> lis
         if not has_voting_ledger(session, Deadline(QUERY_TIMEOUT_S)):
             return []
         log = merged([own_voter.history(session, role, -1)])[:2]
-    except (NoQuorum, NotFounded):
+    except NoQuorum, NotFounded:
         return []
     if not log or log[0].term != current.term or current.slot != slot.name:
         return []

@@ -179,7 +179,7 @@ def _ask() -> _OwnerAnswer:
             owner.settimeout(_ANSWER_S)
             owner.connect(SOCKET)
             return _OwnerAnswer(*json.loads(owner.recv(4096))[: len(_OwnerAnswer._fields)])
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return _NO_ANSWER
 
 

@@ -54,7 +54,7 @@ class ComposeCommand(NamedTuple):
     """
 
     @staticmethod
-    def of(state: State) -> "ComposeCommand | None":
+    def of(state: State) -> ComposeCommand | None:
         """Return the unit's command if it starts a single stack, with literal arguments on root's Docker."""
         if not uses_engine(state):
             return None
@@ -70,7 +70,7 @@ class ComposeCommand(NamedTuple):
             starts_dependencies=any(other.starts_dependencies for other in commands if other),
         )
 
-    def _is_same_stack(self, other: "ComposeCommand") -> bool:
+    def _is_same_stack(self, other: ComposeCommand) -> bool:
         return self.args == other.args and self.working_folder == other.working_folder
 
     def is_plain_stop_command(self, line: str) -> bool:

@@ -29,7 +29,7 @@ class ComposeConfig(NamedTuple):
     """The YAML settings of each service that the command starts. All Compose versions indent them alike."""
 
     @staticmethod
-    def of(command: ComposeCommand) -> "ComposeConfig | None":
+    def of(command: ComposeCommand) -> ComposeConfig | None:
         """Return the configuration, or None if Compose cannot read it, as on a standby without the disk."""
         try:
             config = _resolve(command)

@@ -50,7 +50,7 @@ class Container(NamedTuple):
     name: str
 
     @staticmethod
-    def of(state: State) -> "Container | None":
+    def of(state: State) -> Container | None:
         """Return the unit's container if it starts exactly one, with a literal name and root's engine."""
         commands = systemd.commands_in(state["ExecStart"])
         lines = [command.line for command in commands if _ENGINE.search(command.line)]

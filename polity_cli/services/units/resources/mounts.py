@@ -36,7 +36,7 @@ class Mount:
         """The entries last seen at `point`. Copies of them may remain in other namespaces."""
 
     @staticmethod
-    def of(unit: str) -> "Mount":
+    def of(unit: str) -> Mount:
         """Return the mount that a unit's files describe.
 
         systemd's own state is not used for the source, because for an active bind mount it shows the
@@ -63,7 +63,7 @@ class Mount:
         numbers = _device_numbers([self.device])
         return [entry.point for entry in mount_table.own_entries() if _is_on(entry, numbers)]
 
-    def shares_device_with(self, other: "Mount") -> bool:
+    def shares_device_with(self, other: Mount) -> bool:
         if self.source.startswith("/"):
             return self.source == other.source
         return bool(self.device) and os.path.realpath(self.device) == os.path.realpath(other.device)

@@ -33,7 +33,7 @@ class StackContainer(NamedTuple):
     labels: Mapping[str, str]
 
     @staticmethod
-    def of(details: Mapping[str, Any]) -> "StackContainer":
+    def of(details: Mapping[str, Any]) -> StackContainer:
         state = details["State"]
         labels = details["Config"]["Labels"]
         return StackContainer(

@@ -86,10 +86,10 @@ class StartProgress(NamedTuple):
     """Whether the term began under a pin, and starts are still blocked because they may be automatic."""
 
     @staticmethod
-    def all_due(units: Iterable[str], now_s: float) -> "StartProgress":
+    def all_due(units: Iterable[str], now_s: float) -> StartProgress:
         return StartProgress(dict.fromkeys(units, StartMark(Stage.DUE, now_s)))
 
-    def marked(self, unit: str, stage: Stage, since_s: float) -> "StartProgress":
+    def marked(self, unit: str, stage: Stage, since_s: float) -> StartProgress:
         return self._replace(marks={**self.marks, unit: StartMark(stage, since_s)})
 
     def with_stage(self, stage: Stage) -> list[str]:

@@ -89,7 +89,7 @@ class _SharedSettings(NamedTuple):
     fence: str
 
     @staticmethod
-    def of(work: WorkReport) -> "_SharedSettings":
+    def of(work: WorkReport) -> _SharedSettings:
         ips = frozenset(member.partition("/")[0] for member in work.members if "/" in member)
         units = tuple(member for member in work.members if "/" not in member)
         return _SharedSettings(ips, units, work.fence or Fence.NONE)

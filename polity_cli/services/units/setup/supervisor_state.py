@@ -119,7 +119,7 @@ def look_at(service: ManagedService) -> SupervisorState | None:
         return None
     try:
         return SupervisorState(True, control.ask(service), command)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 

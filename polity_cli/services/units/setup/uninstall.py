@@ -41,7 +41,7 @@ class Target(NamedTuple):
     supervisor_command: SupervisorCommand
 
     @staticmethod
-    def of(service: ManagedService) -> "Target":
+    def of(service: ManagedService) -> Target:
         return Target(service, SupervisorCommand.of(service.command() or args_of(read(service.tombstone))))
 
     @property

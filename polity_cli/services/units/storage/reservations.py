@@ -44,11 +44,11 @@ class Key(NamedTuple):
     term: int
 
     @staticmethod
-    def of(role: str, node: str = "", term: int = 0) -> "Key":
+    def of(role: str, node: str = "", term: int = 0) -> Key:
         return Key(_digest(role), _digest(node), term & 0xFFFF)
 
     @staticmethod
-    def decode(number: int) -> "Key":
+    def decode(number: int) -> Key:
         return Key(number >> 40, (number >> 16) & 0xFFFFFF, number & 0xFFFF)
 
     @property

@@ -208,7 +208,7 @@ class ScsiDisk:
         for path in others:
             try:
                 return _run_sg_persist(path, *options)
-            except (Conflict, Unsupported):
+            except Conflict, Unsupported:
                 raise
             except Unfit as error:
                 logger.debug("trying the next path, because %s", error)

@@ -248,7 +248,7 @@ def order(service: ManagedService, verb: ControlCommand, deadline: Deadline) -> 
             with _connection(service, _CONTROL_SOCKET, left_s) as connection:
                 connection.send(verb.encode())
                 answer = connection.recv(_LONGEST_MESSAGE).decode(errors="replace")
-        except (ConnectionError, BlockingIOError):
+        except ConnectionError, BlockingIOError:
             sleep(_RETRY_S)
         except FileNotFoundError:
             return "the supervisor has exited"

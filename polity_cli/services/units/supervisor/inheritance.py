@@ -34,7 +34,7 @@ class InheritedLease(NamedTuple):
     lease_ends_s: float
 
     @staticmethod
-    def of(renewals: Renewals) -> "InheritedLease":
+    def of(renewals: Renewals) -> InheritedLease:
         return InheritedLease(renewals.held.spec.role, renewals.held.tenure, renewals.holder.lease_ends_s)
 
 

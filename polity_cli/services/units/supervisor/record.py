@@ -68,7 +68,7 @@ class Record(NamedTuple):
         return json.dumps(self._asdict()).encode()
 
     @staticmethod
-    def decode(data: bytes) -> "Record":
+    def decode(data: bytes) -> Record:
         """Decode a record from any version, ignoring unknown keys. Raises ValueError."""
         fields = json.loads(data)
         known = {name: fields[name] for name in Record._field_defaults if name in fields}

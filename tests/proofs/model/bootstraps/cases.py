@@ -1,7 +1,5 @@
 """The sets of concurrent bootstraps. All ledgers are empty at the start."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -13,8 +13,6 @@ bootstrap that is killed. The reply arrives at once, since a delay would only po
 Proposed records are stored and fetched at once too, since that changes no register.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import combinations, count, permutations
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The cases of the drains' model. The tests explore `SMALL` and `BUGS`, `scripts/prove` all."""
 
-from __future__ import annotations
-
 from tests.proofs.model.drains.space import Bug, Case
 
 SMALL = {

@@ -1,7 +1,5 @@
 """The states and steps of the drains' model. A mark is its term, which is odd while the mark is held."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 

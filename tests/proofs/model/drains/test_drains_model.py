@@ -1,7 +1,5 @@
 """Drain invariants hold in every state of the small cases, and each injected bug violates one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.model.drains.cases import BUGS, SMALL

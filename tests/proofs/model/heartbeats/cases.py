@@ -1,7 +1,5 @@
 """The cases of the model of beats. The tests explore `SMALL` and `BUGS`, `scripts/prove` all."""
 
-from __future__ import annotations
-
 from tests.proofs.model.heartbeats.rules import Bug, Case
 
 _ONE = Case("heartbeats/threads", has_threads=True)

@@ -10,8 +10,6 @@ memory, and a process of an earlier version. A shorter answer is never safer, so
 For the same reason a reboot is a crash of the agent here: it can only lengthen the rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum
 from itertools import combinations

@@ -4,8 +4,6 @@ B1  the successor's wait is not over while the holder's command may run
 B2  no process of this version shows more than one lease, if such processes made the lists of all changes
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.proofs.checkers.operation import Violation

@@ -1,7 +1,5 @@
 """Heartbeat invariants hold in every state of the small cases, and each injected bug violates one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.model.heartbeats.cases import BUGS, SMALL

@@ -9,8 +9,6 @@ which is random. So ballots may have any order, except that an operation outbids
 is explored once for each order of its ballots.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from enum import Enum
 from itertools import permutations

@@ -5,8 +5,6 @@ everything; the other voters are dead, and waits end. The operation's ballots ha
 and its local ledger is that of any live voter, or none. It must end within `MAX_ATTEMPTS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import combinations, repeat
 

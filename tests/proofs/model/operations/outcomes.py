@@ -23,8 +23,6 @@ true for a shorter time. One that reads first and then stands does so on a vacan
 any that is chosen.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus.ballot import ZERO, Ballot
 from polity_cli.core.consensus.operation import OperationPhase, Outcome, Proposer, Purpose, Verdict
 from tests.proofs.checkers.operation import Violation

@@ -6,8 +6,6 @@ answer that it can use, or may still give one. How it may end was judged when th
 its read may find is judged in later states too. Both rules know the shipped code, see `Assumptions`.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus.operation import OperationPhase
 from tests.proofs.model.ids import Order
 from tests.proofs.model.operations.cases import Case

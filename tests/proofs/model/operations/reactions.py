@@ -5,8 +5,6 @@ it may as well hear them just before it acts. So `reactions` tries every order o
 then perhaps of waiting or giving up, until the operation enters another phase or ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

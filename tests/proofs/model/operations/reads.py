@@ -18,8 +18,6 @@ above, which shares a voter with the quorum of (b), and that voter answered late
 else, and `outcomes.py` lets every read find each of these.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations_with_replacement
 

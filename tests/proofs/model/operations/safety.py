@@ -16,8 +16,6 @@ A recall or a transfer may end a tenure that is not chosen, but only possibly so
 such a vacancy. That counts as chosen just before.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from polity_cli.core.consensus import messages as m

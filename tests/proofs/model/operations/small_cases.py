@@ -1,7 +1,5 @@
 """Small cases in which a planted bug shows after a few steps; many begin in the middle of an operation."""
 
-from __future__ import annotations
-
 from tests.proofs.model.operations.cases import CI, Case, Fate, Past, elect, query, recall, transfer
 
 _WON = Past(elect("P", 2), ((0, 1, 2),))

@@ -19,8 +19,6 @@ given at once, whenever a voter can give it: whether it is heard is up to the op
 See `pruning.py` for what is dropped from a state, and `outcomes.py` for operations that end.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@
 more.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 import pytest

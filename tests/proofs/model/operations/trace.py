@@ -4,8 +4,6 @@ States do not say which voter is which. The trace follows them, and calls them n
 the first state. Ballots are called by round and operation: 2.E0, and 2.E0b for its second one.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

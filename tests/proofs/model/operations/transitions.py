@@ -13,8 +13,6 @@ rules, which a planted bug may have changed; `Assumptions` say which of them may
 explorations with and without them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import repeat
 from typing import NamedTuple

@@ -10,8 +10,6 @@ older one is the same as hearing the newer one alone: had the older one settled 
 over, and fewer answers settle nothing that more of them leave open.
 """
 
-from __future__ import annotations
-
 from itertools import product
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Voters of one kind are alike, so it only matters how many of each kind give whic
 states can give the same answers: what a proposer may hear of them is computed once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ any vacancy that some ledger shows, if it `stands`; otherwise, and whenever it c
 prepares. Ballots may have any order, except that those of one operation rise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import permutations
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ Nobody but coordinators asks for these roles, and their registers are no part of
 whatever it is asked about them.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.messages import Register
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, MAX_ROLE_BYTES, VACANT

@@ -1,7 +1,5 @@
 """What a list of all roles shows of the role: the voters' own lists, page by page, merged as shipped."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from itertools import product
 

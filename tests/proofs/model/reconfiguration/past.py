@@ -19,8 +19,6 @@ below all that, so that it is below the horizon too. The second is between the t
 them.
 """
 
-from __future__ import annotations
-
 from polity_cli.core.consensus import horizon
 from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.messages import Register

@@ -8,8 +8,6 @@ In some phases of a coordinator nothing is decided here (see `__init__.py`). The
 that all voters would give that have stored the record, have entered it, or have promised its ballot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from types import ModuleType

@@ -14,8 +14,6 @@ at one instant that settles anything but the newest chosen tenure. If disjoint q
 that breaks S1 or S2: votes count in their own epoch, but tenures are compared across all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import combinations, pairwise
 from typing import TYPE_CHECKING

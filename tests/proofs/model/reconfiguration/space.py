@@ -12,8 +12,6 @@ A proposer that reads no ledger before it begins does so as soon as it may: no v
 sends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@
 more.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.consensus.ballot import ZERO

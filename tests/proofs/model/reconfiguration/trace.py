@@ -5,8 +5,6 @@ them by their nodes. Ballots are called by round, proposer and epoch: 2.B3. A me
 told just before a proposer hears what came of it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ Voters take messages one by one, each in a step of its own, whether a proposer w
 proposer may hear any number of answers more than it needs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

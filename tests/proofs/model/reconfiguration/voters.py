@@ -5,8 +5,6 @@ cast. A vote is cast in the epoch that the voter is in; it goes with the voter i
 the newest.
 """
 
-from __future__ import annotations
-
 from itertools import product
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ Neither need votes that can never be completed: nothing sent later brings them b
 for before the first one is cast. The exception is a vote for an old horizon, which a coordinator may hand on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from tests.proofs.model.interning import Interner

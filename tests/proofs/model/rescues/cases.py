@@ -1,7 +1,5 @@
 """The sequences of commands. Before each, n1 to n3 vote, n4 and n5 are spares, and the role is unused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple

@@ -7,8 +7,6 @@ H3  The role stays held, vacant or forgotten until a command changes that. This 
 L1  A command that reaches a quorum ends with an answer.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import combinations, count
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Runs the shipped state machines against ledgers that are immutable values."""
 
-from __future__ import annotations
-
 from collections import deque
 from functools import cache
 from typing import NamedTuple

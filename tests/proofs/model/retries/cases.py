@@ -1,7 +1,5 @@
 """The cases of the retries' model. The tests explore `SMALL` and `BUGS`, `scripts/prove` all."""
 
-from __future__ import annotations
-
 from tests.proofs.model.retries.space import Bug, Case
 
 SMALL = {Case("three runs, two attempts", 3, 2): 36_340, Case("two runs, three attempts", 2, 3): 33_851}

@@ -1,7 +1,5 @@
 """The states and steps of the retries' model. A slot is the number of its attempt, and 0 is none."""
 
-from __future__ import annotations
-
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """The cases of the take-over's model. The tests explore `SMALL` and `BUGS`, `scripts/prove` all."""
 
-from __future__ import annotations
-
 from tests.proofs.model.takeover.rules import Bug, Case
 
 SMALL = {

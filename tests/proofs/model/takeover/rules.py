@@ -8,8 +8,6 @@ for its whole lease, counted from the request for the renewal. On the fastest cl
 down just as fast, from the arrival of that request.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from enum import Enum, IntEnum
 from functools import partial

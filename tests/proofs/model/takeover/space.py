@@ -8,8 +8,6 @@ it
 T5  that run starts no later if all voters record what is left of their leases, and reboot
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 

@@ -1,7 +1,5 @@
 """Failover invariants hold in every state of the small cases, and each injected bug violates one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.model.takeover.cases import BUGS, SMALL

@@ -5,8 +5,6 @@ and stops at the first that fails (exit code 1). `--weeks` simulates weeks of ho
 and `--beats KIND` the schedules of `heartbeats.py`.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 

@@ -1,7 +1,5 @@
 """One simulated block of Python, with the shipped `Run` and `Holder`. `Hold` itself needs real threads."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from polity_cli.core.client.client import Client

@@ -4,8 +4,6 @@ Random schedules catch some of them soon. For each bug there is also a schedule 
 than it takes to catch it. The shipped code passes all of these.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 from polity_cli.core.client.leases import Leases
@@ -149,7 +147,7 @@ def a_command_begins_although_it_is_unknown_whether_its_slot_is_used(patch: Patc
     def use_slot(self: HeldRole, session: Session, deadline) -> Tenure:
         try:
             return shipped(self, session, deadline)
-        except (NoQuorum, OutcomeUnknown):
+        except NoQuorum, OutcomeUnknown:
             return self.tenure
 
     patch.setattr(HeldRole, "use_slot", use_slot)

@@ -3,8 +3,6 @@
 `python -m tests.proofs.simulation.runs.bursts` prints the counts for all sizes.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from itertools import product

@@ -1,7 +1,5 @@
 """One simulated call of `polity run`: its process and its watchdog, which share the lock of the run."""
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from signal import SIGTERM

@@ -1,7 +1,5 @@
 """Random schedules in which the voters change while a lease runs, and bugs in how a change hands it on."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import TYPE_CHECKING
 

@@ -5,8 +5,6 @@ keeps the deadline like the real one (`roles/run/process/watchdog.py`), and cont
 paused. It gives the role back by the shipped command with the arguments that the runner gave it.
 """
 
-from __future__ import annotations
-
 import signal
 from math import inf
 from typing import TYPE_CHECKING

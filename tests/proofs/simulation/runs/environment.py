@@ -4,8 +4,6 @@ All other code is the shipped code, even the lock and the file of each run, whic
 agent of a node has the address NODE:7373. Its clock and its ledger are in `machines.py`.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

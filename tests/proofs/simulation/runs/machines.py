@@ -3,8 +3,6 @@
 The ledgers are the shipped ones, in SQLite files, so that leases and reboots are the shipped code too.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import threading
 from collections import Counter, defaultdict

@@ -16,8 +16,6 @@ The rules of `tests/proofs/checkers/runs.py` and `takeovers.py` hold too.
 `python -m tests.proofs.simulation.runs.maintenance SEED [nested]` prints a log.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from functools import partial

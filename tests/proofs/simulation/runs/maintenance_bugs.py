@@ -3,8 +3,6 @@
 They include all bugs of the drains' model (`tests/proofs/model/drains/`).
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,7 +1,5 @@
 """Scripts for `maintenance.py`: a schedule of runs, and the drains and pauses that operators order in it."""
 
-from __future__ import annotations
-
 from enum import Enum
 from math import inf
 from random import Random

@@ -1,7 +1,5 @@
 """One simulated command of an operator, with the shipped code of `polity_cli/services/maintenance/`."""
 
-from __future__ import annotations
-
 from math import inf
 from typing import TYPE_CHECKING
 

@@ -7,8 +7,6 @@ Many faults happen just when a role is given back. The message then reaches few 
 the same node starts soon after.
 """
 
-from __future__ import annotations
-
 from enum import Enum
 from math import inf
 from random import Random

@@ -5,8 +5,6 @@ its turn comes in the queue of the `SimNet`. So one seed always gives the same o
 be killed wherever it waits.
 """
 
-from __future__ import annotations
-
 import threading
 from typing import TYPE_CHECKING
 

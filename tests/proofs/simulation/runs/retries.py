@@ -10,8 +10,6 @@ The rules of `tests/proofs/checkers/runs.py` hold too. `python -m tests.proofs.s
 prints a log.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from random import Random

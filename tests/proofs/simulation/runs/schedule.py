@@ -10,8 +10,6 @@
   Where a schedule says when the role is due, neither reboots nor earlier leases delay it (T5).
 """
 
-from __future__ import annotations
-
 import os
 from functools import partial
 from math import inf

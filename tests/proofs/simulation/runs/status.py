@@ -8,8 +8,6 @@ Voters and non-voters each have a lasting `Status`, as in the agent, and make fr
 `python -m tests.proofs.simulation.runs.status SEED` prints a log.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from datetime import UTC, datetime

@@ -3,8 +3,6 @@
 Each has a schedule with little more than it takes to catch it. The shipped code passes all of these.
 """
 
-from __future__ import annotations
-
 from copy import copy
 from math import inf
 from typing import TYPE_CHECKING, NamedTuple

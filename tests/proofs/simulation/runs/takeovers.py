@@ -6,8 +6,6 @@ T3  no run takes over a role from a command that runs, unless the rule allows fo
 The names are those of the take-over's model (`tests/proofs/model/takeover/`).
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from polity_cli.core.client import session as session_module

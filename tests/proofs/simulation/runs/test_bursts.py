@@ -1,7 +1,5 @@
 """Many jobs at the same second, with the real code and slow hooks."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.operations import gate

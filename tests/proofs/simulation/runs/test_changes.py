@@ -1,7 +1,5 @@
 """A change of the voters neither shortens a lease, nor makes a role wait for the lease of another role."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.proofs.checkers.operation import Violation

@@ -3,8 +3,6 @@
 With five voters the quorum can spare two nodes, so only `_needed_as_standby` holds such a drain back.
 """
 
-from __future__ import annotations
-
 from itertools import product
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Drains and pauses with the real code: scripted, under random faults, and with injected bugs."""
 
-from __future__ import annotations
-
 from math import inf
 
 import pytest

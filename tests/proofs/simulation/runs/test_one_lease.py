@@ -1,7 +1,5 @@
 """A failover takes one lease, whatever happened earlier (T5)."""
 
-from __future__ import annotations
-
 from random import Random
 from tempfile import TemporaryDirectory
 

@@ -1,7 +1,5 @@
 """`--retries` with the real code: scripted, under random faults, and with injected bugs."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

@@ -6,8 +6,6 @@ A failure prints its seed and log, and how to replay it. Run more schedules with
 `python -m tests.proofs.simulation.runs --random 100000`.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -4,8 +4,6 @@ The line is silent only if the slot has started elsewhere. `tests/real/cluster/t
 ways: a slot that another job has used, and a line that waits until the next line arrives.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.core.client.session import Session

@@ -1,7 +1,5 @@
 """Failover and queueing in scripted schedules, with the real code. `test_runs.py` has random ones."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 import pytest

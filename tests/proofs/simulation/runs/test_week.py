@@ -1,8 +1,6 @@
 """Simulates hourly and nightly jobs. `python -m tests.proofs.simulation.runs --weeks --random 10` does so for
 ten weeks."""
 
-from __future__ import annotations
-
 import pytest
 
 from polity_cli.cli.common import terminal

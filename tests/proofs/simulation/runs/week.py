@@ -10,8 +10,6 @@ Cron starts the hourly job, a timer as in `docs/samples/` the nightly one. There
 In the first night the clocks go back from summer time.
 """
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime, timedelta
 from random import Random

@@ -1,7 +1,5 @@
 """The queue of jobs: their order, merging and results, after systemd's job.c and unit.c."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import count

@@ -1,7 +1,5 @@
 """A mount unit and its entry in the kernel's table, after systemd's mount.c."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, ClassVar

@@ -1,7 +1,5 @@
 """A service and its main process, after systemd's service.c."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf

@@ -1,7 +1,5 @@
 """The words that `systemctl` takes, and the text that it prints."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from signal import Signals
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """What services and mounts share: states, timestamps, conditions and relations."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence

@@ -131,7 +131,7 @@ class Lookout:
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._watch)
 
-    def __enter__(self) -> "Lookout":
+    def __enter__(self) -> Lookout:
         self._thread.start()
         return self
 

@@ -70,7 +70,7 @@ class Step(NamedTuple):
     delay_s: float = 0
 
     @staticmethod
-    def from_json(text: str) -> "Step":
+    def from_json(text: str) -> Step:
         fields, signal, delay_s = json.loads(text)
         actions = (Action(verb, node, tuple(words), *rest) for verb, node, words, *rest in fields)
         return Step(tuple(actions), signal, delay_s)

@@ -50,7 +50,7 @@ class Line(NamedTuple):
     options: frozenset[str] = frozenset()
 
     @staticmethod
-    def of(words) -> "Line":
+    def of(words) -> Line:
         """Reads the words of `add`, or those of a supervisor."""
         options = (word.removesuffix(".0") for word in words if word.partition("=")[0] in _OPTIONS)
         return Line(tuple(words[words.index("--") + 1 :]), frozenset(options) - {"--max=1"})
@@ -58,7 +58,7 @@ class Line(NamedTuple):
     def values(self, name: str) -> list[str]:
         return sorted(option.partition("=")[2] for option in self.options if option.startswith(f"{name}="))
 
-    def having(self, name: str, *values) -> "Line":
+    def having(self, name: str, *values) -> Line:
         others = {option for option in self.options if not option.startswith(f"{name}=")}
         return self._replace(options=frozenset(others | {f"{name}={value}" for value in values}))
 

@@ -1,7 +1,5 @@
 """The watchdog finds, signals and stops all processes of a command, even detached ones."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import signal

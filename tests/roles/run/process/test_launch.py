@@ -1,7 +1,5 @@
 """How a command starts: its errors, its signals and its descriptors."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Which children of the runner count as processes of its command when the watchdog is dead."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The kernel kills the command when its watchdog is killed."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

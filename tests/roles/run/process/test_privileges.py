@@ -1,7 +1,5 @@
 """`--no-new-privileges`: a command cannot become a process that polity may not kill."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The watchdog terminates the command in time, even if processes are killed, stopped or asleep."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import resource

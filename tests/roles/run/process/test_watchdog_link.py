@@ -1,7 +1,5 @@
 """A watchdog that is forked before the role is won."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

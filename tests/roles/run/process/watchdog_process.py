@@ -5,8 +5,6 @@ first words are descriptors, RELEASE is Python code. With $SHARES_GROUP, it acts
 $IGNORES_SURVIVORS, it has an injected bug.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """A watchdog in a process of its own, with the test in the place of its runner."""
 
-from __future__ import annotations
-
 import os
 import select
 import subprocess

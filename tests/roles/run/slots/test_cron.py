@@ -1,7 +1,5 @@
 """The slot of a cron line is its latest time, also when summer time begins or ends."""
 
-from __future__ import annotations
-
 import itertools
 import re
 from datetime import UTC, datetime, timedelta, tzinfo

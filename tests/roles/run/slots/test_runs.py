@@ -1,7 +1,5 @@
 """What the log of a role shows about its slots."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from unittest.mock import Mock
 

@@ -28,9 +28,9 @@ class ConfigSection(NamedTuple):
 
     title: list[str]
     statements: list[list[str]]
-    sections: list["ConfigSection"]
+    sections: list[ConfigSection]
 
-    def named(self, *keywords: str) -> list["ConfigSection"]:
+    def named(self, *keywords: str) -> list[ConfigSection]:
         return [section for section in self.sections if section.title[0] in keywords]
 
     def options(self) -> dict[str, str]:

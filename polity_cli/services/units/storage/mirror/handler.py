@@ -50,7 +50,7 @@ class Note(NamedTuple):
         os.unlink(f"{FOLDER}/{self.resource}")
 
     @staticmethod
-    def load(resource: str) -> "Note":
+    def load(resource: str) -> Note:
         """Return the saved note of a resource. Raises Unfit if there is none."""
         text = read(f"{FOLDER}/{resource}")
         if not text:

@@ -162,10 +162,10 @@ class Decision(NamedTuple):
     """The failure for which the pending change must be rolled back."""
     keeps_change: bool = False
 
-    def with_task(self, task: BackgroundTask) -> "Decision":
+    def with_task(self, task: BackgroundTask) -> Decision:
         return self._replace(tasks=(*self.tasks, task))
 
-    def waking_by(self, at_s: float) -> "Decision":
+    def waking_by(self, at_s: float) -> Decision:
         return self._replace(wake_s=min(self.wake_s, at_s))
 
 
