@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from polity_cli.core.transport.port import GOSSIP_TICK_S
 from polity_cli.devcluster.children import Children
@@ -19,8 +19,6 @@ from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic, shuffled, sleep, uniform
-
-T = TypeVar("T")
 
 _MAX_START_ATTEMPTS = 3
 _JOIN_AGAIN_S = 5.0
@@ -148,7 +146,7 @@ class DevCluster:
             node.start()
         self.wait_converged(timeout_s=timeout_s)
 
-    def wait_for(self, predicate: Callable[[], T], timeout_s: float, what: str) -> T:
+    def wait_for[T](self, predicate: Callable[[], T], timeout_s: float, what: str) -> T:
         """Poll `predicate` until it returns a true value, like the function `wait_for`."""
         return wait_for(predicate, timeout_s, what)
 

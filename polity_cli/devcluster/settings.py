@@ -11,7 +11,7 @@ from typing import Any, Literal
 from polity_cli.core.config.serf_handler import hook_path
 from polity_cli.errors import Unfit
 
-Voters = Literal["hook", "agent", "none", "non-voter"]
+type Voters = Literal["hook", "agent", "none", "non-voter"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

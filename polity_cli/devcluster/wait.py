@@ -1,12 +1,9 @@
 """Waits until a condition is true, with a time limit."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from polity_cli.errors import SerfTimeout
 from polity_cli.system.clock import SYSTEM
-
-T = TypeVar("T")
 
 # Poll quickly at first, then sleep for a twentieth of the time waited so far. Serf takes seconds to mark a
 # node as failed, and each poll is work for the agents.
@@ -15,7 +12,7 @@ _MAX_PAUSE_S = 0.1
 _PAUSE_FRACTION = 0.05
 
 
-def wait_for(
+def wait_for[T](
     predicate: Callable[[], T], timeout_s: float, what: str, *, seen: Callable[[], str] | None = None
 ) -> T:
     """Call `predicate`, at least once, until it returns a true value, and return that value.

@@ -37,7 +37,7 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
 
 # The answer of each node's voter, by the node's name.
-Present = dict[str, Page]
+type Present = dict[str, Page]
 
 _TIMEOUT_S = 5
 """How long to wait for the voters.

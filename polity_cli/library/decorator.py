@@ -8,18 +8,16 @@ import inspect
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from functools import partial, wraps
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from polity_cli.errors import BadInput, BadType
-
-F = TypeVar("F", bound=Callable[..., object])
 
 
 class _AnyBlock(AbstractContextManager[object], AbstractAsyncContextManager[object], Protocol):
     """Works with both `with` and `async with`."""
 
 
-def decorate(function: F, role: str, new_hold: Callable[[], _AnyBlock]) -> F:
+def decorate[F: Callable[..., object]](function: F, role: str, new_hold: Callable[[], _AnyBlock]) -> F:
     """Return a function that calls `function` inside a new hold. Raises BadInput if it cannot be locked."""
     if not callable(function):
         raise BadType(f"a hold can only decorate a function, not {function!r}", hint="use a `with` block")

@@ -18,7 +18,7 @@ from copy import copy
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Self, TypeVar
+from typing import Self
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session, SessionOptions
@@ -34,7 +34,7 @@ from polity_cli.errors import (
     PolityError,
     RoleLost,
 )
-from polity_cli.library.decorator import F, decorate
+from polity_cli.library.decorator import decorate
 from polity_cli.library.validity import OuterBlocks, Validity, kill_timer
 from polity_cli.library.wait_list import WaitList
 from polity_cli.roles.run.frontend import Frontend
@@ -54,8 +54,6 @@ from polity_cli.system.log import logger
 from polity_cli.system.loop import wait_for_stop
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, start_thread_atomically
-
-T = TypeVar("T")
 
 OVERTIME_S = 1.0
 """The extra time after its wait times out in which a hold may finish an attempt and leave the queue."""
@@ -186,7 +184,7 @@ class Hold:
         """Call `callback` once in a background thread when the role is lost, or now if it already is."""
         self._validity.on_loss(callback)
 
-    async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
+    async def to_thread[T](self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
         call = partial(contextvars.copy_context().run, function, *args, **kwargs)
         thread = asyncio.get_running_loop().run_in_executor(None, call)
@@ -230,7 +228,7 @@ class Hold:
         else:
             self._release(0, RELEASE_S)
 
-    def __call__(self, function: F) -> F:
+    def __call__[F: Callable[..., object]](self, function: F) -> F:
         """Decorate a plain or async function, so that each call runs in a new hold with the same arguments.
 
         The function does not receive the hold, so it cannot check for a loss. An async function is cancelled.

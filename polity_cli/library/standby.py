@@ -16,7 +16,7 @@ from concurrent.futures import thread as _pools  # noqa: F401 - see the end of t
 from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from functools import partial
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from polity_cli.errors import BadInput, ElectionAborted, PolityError, RoleLost
 from polity_cli.library.decorator import is_async
@@ -25,8 +25,6 @@ from polity_cli.system.clock import backoff_s, monotonic
 from polity_cli.system.loop import call_in_loop
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import shared_future, start_thread, start_thread_atomically
-
-T = TypeVar("T")
 
 _FIRST_DELAY_S, _MAX_DELAY_S = 1.0, 30.0
 """The initial and the maximum delay after a failure.
@@ -92,7 +90,7 @@ class Held:
 
         self._loss_notified.add_done_callback(call)
 
-    async def to_thread(self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
+    async def to_thread[T](self, function: Callable[..., T], /, *args: object, **kwargs: object) -> T:
         """Like `asyncio.to_thread`, but cancellation waits for the thread before the role is released."""
         return await self._hold.to_thread(function, *args, **kwargs)
 

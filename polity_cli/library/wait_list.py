@@ -9,14 +9,11 @@ one atomic list operation.
 """
 
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from polity_cli.errors import PolityError
 
-W = TypeVar("W")
 
-
-class WaitList(Generic[W]):
+class WaitList[W]:
     """The waiters in their order of arrival. Only those in `front` contact the voters."""
 
     def __init__(self, seats: int) -> None:

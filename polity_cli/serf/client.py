@@ -7,7 +7,7 @@ matched to callers.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from polity_cli.errors import (
     BadInput,
@@ -31,9 +31,6 @@ from polity_cli.serf.connection import Connection, parse_address, parse_nothing,
 from polity_cli.serf.streams import Stream
 from polity_cli.serf.types import Coordinate, Event, KeyAnswer, Member, QueryRecord, SerfKeyError
 from polity_cli.system.clock import monotonic
-
-T = TypeVar("T")
-S = TypeVar("S", bound=Stream[Any])
 
 DEFAULT_ADDR = "127.0.0.1:7373"
 DEFAULT_BUFFER_RECORDS = 4096
@@ -502,7 +499,7 @@ class SerfClient:
         """Return the descriptor of the connection's socket, for poll(2)."""
         return self._connection("poll").fileno()
 
-    def wait_any(self, streams: Sequence[S], timeout_s: float | None) -> S | None:
+    def wait_any[S: Stream[Any]](self, streams: Sequence[S], timeout_s: float | None) -> S | None:
         """Wait until one of several streams is ready.
 
         Args:
@@ -534,7 +531,7 @@ class SerfClient:
     def _execute(self, command: str, request: object, timeout_s: float | None = None) -> None:
         self._connection(command).call(command, request, parse_nothing, timeout_s=timeout_s)
 
-    def _open(
+    def _open[T](
         self,
         command: str,
         request: object,

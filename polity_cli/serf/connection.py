@@ -37,7 +37,6 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypeVar
 
 from polity_cli.errors import (
     BadInput,
@@ -55,8 +54,6 @@ from polity_cli.system.clock import monotonic
 from polity_cli.system.greenlets import refuse_eventlet
 from polity_cli.system.host_port import split_port
 from polity_cli.system.waits import waiting_for
-
-R = TypeVar("R")
 
 _KEEPALIVE_S = 30
 """A firewall in front of Serf may forget a connection that has been idle for 90 s."""
@@ -203,7 +200,7 @@ class Connection:
                 hint=_unreachable_hint(self.addr),
             ) from None
 
-    def call(
+    def call[R](
         self,
         command: str,
         request: object,

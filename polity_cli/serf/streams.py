@@ -3,17 +3,15 @@
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from polity_cli.errors import SerfError, SerfProtocolError, SerfUnreachable
 from polity_cli.serf.connection import Connection, Receiver, parse_nothing, refusal
 from polity_cli.serf.types import Done, StreamClosed, StreamOverflow
 from polity_cli.system.clock import monotonic
 
-T = TypeVar("T")
 
-
-class Stream(Receiver, Generic[T]):
+class Stream[T](Receiver):
     """The records of a stream, monitor or query, in order. Thread-safe.
 
     Iteration ends when the stream is stopped, and after the `Done` of a query. Leaving a `with` block stops

@@ -9,11 +9,9 @@ The records are tuples, so records of two classes with equal fields are equal: c
 """
 
 import socket
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.errors import SerfError, SerfProtocolError, SerfRequestError
-
-T = TypeVar("T")
 
 
 class Member(NamedTuple):
@@ -262,16 +260,16 @@ def _field_of(body: object, key: str) -> object:
     return value
 
 
-def _field(body: object, key: str, kind: type[T]) -> T:
+def _field[T](body: object, key: str, kind: type[T]) -> T:
     return _typed(key, _field_of(body, key), kind)
 
 
-def _optional(body: object, key: str, kind: type[T]) -> T | None:
+def _optional[T](body: object, key: str, kind: type[T]) -> T | None:
     value = _field_of(body, key)
     return None if value is None else _typed(key, value, kind)
 
 
-def _typed(key: object, value: object, kind: type[T]) -> T:
+def _typed[T](key: object, value: object, kind: type[T]) -> T:
     # Not isinstance, which would accept True as an int. msgpack creates no subclasses.
     if type(value) is kind:
         return value

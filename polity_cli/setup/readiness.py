@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.core.client.client import open_session
 from polity_cli.core.client.connect import connect_to_serf
@@ -34,8 +34,6 @@ from polity_cli.setup.addresses import parse
 from polity_cli.setup.node import NodeSetup
 from polity_cli.setup.scout import join_error
 from polity_cli.system.clock import Deadline, sleep
-
-T = TypeVar("T")
 
 _ATTEMPT_S = 10.0
 """The timeout for one attempt to bootstrap or join.
@@ -183,7 +181,9 @@ class NodeReadiness:
             return [f"{finding.text}: {finding.advice}" for finding in findings if finding.level != OK]
         return []
 
-    def _retry(self, what: str, step: Callable[[], T], *errors: type[PolityError], deadline: Deadline) -> T:
+    def _retry[T](
+        self, what: str, step: Callable[[], T], *errors: type[PolityError], deadline: Deadline
+    ) -> T:
         self._on_wait(what)
         while True:
             try:

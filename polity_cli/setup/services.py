@@ -23,7 +23,7 @@ from polity_cli.setup.machine import AGENT_UNIT, LocalMachine
 from polity_cli.setup.node import NodeSetup
 from polity_cli.system import files, processes, systemd, unit_files
 
-Command = tuple[str, ...]
+type Command = tuple[str, ...]
 """The arguments of `systemctl`."""
 _SAME_ID = -1
 """Makes `os.chown` leave the owner or the group as it is."""

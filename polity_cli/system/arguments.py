@@ -10,11 +10,9 @@ from functools import wraps
 from inspect import Parameter, isfunction, signature
 from numbers import Real
 from types import NoneType, UnionType
-from typing import Any, TypeVar, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from polity_cli.errors import BadType
-
-T = TypeVar("T")
 
 _KINDS: dict[object, tuple[str, type | UnionType]] = {
     str: ("a string", str),
@@ -30,7 +28,7 @@ _KINDS: dict[object, tuple[str, type | UnionType]] = {
 """Maps each annotation to its description in error messages and the types that it accepts."""
 
 
-def checks_types(cls: type[T]) -> type[T]:
+def checks_types[T](cls: type[T]) -> type[T]:
     """Make a class's constructor and public methods raise BadType for arguments of the wrong type."""
     for name, member in list(vars(cls).items()):
         if isinstance(member, classmethod):
@@ -40,7 +38,7 @@ def checks_types(cls: type[T]) -> type[T]:
     return cls
 
 
-def _checked(method: Callable[..., T]) -> Callable[..., T]:
+def _checked[T](method: Callable[..., T]) -> Callable[..., T]:
     # A method can name its own class, which is not defined yet.
     parameters = signature(method, annotation_format=Format.FORWARDREF).parameters
     if len(parameters) == 1:

@@ -6,12 +6,10 @@ Keys and tokens come from `secrets` instead, so that no source can make them pre
 import os
 import time as os_time
 from collections.abc import Iterable
-from typing import TypeVar
 
 from polity_cli.errors import BadInput
 
 DAY_S = 86_400
-_T = TypeVar("_T")
 
 
 class SystemSource:
@@ -91,7 +89,7 @@ def uniform(low: float, high: float) -> float:
     return source.uniform(low, high)
 
 
-def shuffled(items: Iterable[_T]) -> list[_T]:
+def shuffled[T](items: Iterable[T]) -> list[T]:
     return sorted(items, key=lambda _: uniform(0, 1))
 
 

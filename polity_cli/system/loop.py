@@ -10,15 +10,13 @@ import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
-from queue import SimpleQueue  # noqa: TID251 - its `put` is reentrant, and `get` has no timeout here
-from typing import Any, TypeVar
+from queue import SimpleQueue
+from typing import Any
 
 from polity_cli.system.log import logger
 from polity_cli.system.shortage import shortage
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-
-T = TypeVar("T")
 
 
 class EventLoop:
@@ -59,7 +57,7 @@ class Worker:
         self.unfinished = 0
         weakref.finalize(self, self._calls.put, None)
 
-    def run(self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
+    def run[T](self, function: Callable[..., T], *args: object) -> asyncio.Future[T]:
         """Queue a call. Cancelling the future drops the call only if it has not started."""
         if not self._is_started:
             start_thread(self._name, _work, self._calls)
@@ -70,7 +68,7 @@ class Worker:
         self._calls.put(partial(_call, future, partial(function, *args)))
         return future
 
-    def share(self, function: Callable[[], T]) -> asyncio.Future[T]:
+    def share[T](self, function: Callable[[], T]) -> asyncio.Future[T]:
         """Queue a call like `run`, but share its result among concurrent callers, who cannot cancel it."""
         if function not in self._shared or self._shared[function].done():
             self._shared[function] = self.run(function)
@@ -93,7 +91,7 @@ def _work(calls: SimpleQueue[Callable[[], object] | None]) -> None:
         del call  # its result may be a locked file, which must not stay open until the next call
 
 
-def _call(future: asyncio.Future[T], function: Callable[[], T]) -> None:
+def _call[T](future: asyncio.Future[T], function: Callable[[], T]) -> None:
     def settle(setter: Callable[[Any], None], outcome: object) -> None:
         if not future.cancelled():
             setter(outcome)

@@ -9,7 +9,7 @@ import os
 import signal
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NoReturn, Protocol, TypeVar
+from typing import NoReturn, Protocol
 
 from polity_cli.system.clock import SYSTEM
 from polity_cli.system.threads import run_in_thread, unblock_reserved_signals
@@ -23,9 +23,6 @@ class GroupLeader(Protocol):
 
     pid: int
     returncode: int | None
-
-
-_Child = TypeVar("_Child", bound=GroupLeader)
 
 
 def foreground_group() -> int | None:
@@ -74,7 +71,7 @@ class ProcessExit:
         else:
             self._is_interrupted = True
 
-    def start_child(self, start: Callable[[], _Child]) -> _Child:
+    def start_child[Child: GroupLeader](self, start: Callable[[], Child]) -> Child:
         """Start a child, and kill its process group at the exit unless it has been reaped by then.
 
         `start` runs in another thread. In the main thread, a signal handler could end the command after the
@@ -86,7 +83,7 @@ class ProcessExit:
             raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN)) from error
         return started.result()
 
-    def _start_and_record(self, start: Callable[[], _Child]) -> _Child:
+    def _start_and_record[Child: GroupLeader](self, start: Callable[[], Child]) -> Child:
         self._starting.add(start)
         try:
             if self._is_exiting:

@@ -6,7 +6,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from queue import SimpleQueue  # noqa: TID251 - its `put` is reentrant, and `get` has no timeout here
+from queue import SimpleQueue
 
 from polity_cli.system.clock import SYSTEM
 from polity_cli.system.process_exit import process_exit

@@ -35,7 +35,7 @@ _TIME_UNITS = {
 SESSION_CLEANUP = "polity-stop-sessions"
 """The name of an ExecStopPost= script that polity adds. `show` omits it, because it is not the unit's own."""
 
-State = dict[str, str]
+type State = dict[str, str]
 """The properties of a unit."""
 
 

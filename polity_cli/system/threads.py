@@ -11,14 +11,11 @@ import signal
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from typing import TypeVar
 
 from polity_cli.system import uwsgi
 from polity_cli.system.clock import SYSTEM
 from polity_cli.system.forks import after_fork
 from polity_cli.system.greenlets import run_until_fork
-
-T = TypeVar("T")
 
 _LONGEST_START_S = 1.0
 _LONGEST_EXIT_S = 1.0
@@ -75,21 +72,21 @@ def start_thread_atomically(name: str, function: Callable[..., object], *args: o
         raise
 
 
-def shared_future() -> Future[T]:
+def shared_future[T]() -> Future[T]:
     """Return a future that cannot be cancelled, so that one waiter's time-out does not affect the others."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
     return future
 
 
-def run_in_thread(name: str, function: Callable[[], T]) -> Future[T]:
+def run_in_thread[T](name: str, function: Callable[[], T]) -> Future[T]:
     """Call `function` in a new daemon thread. The future of its result cannot be cancelled."""
     future: Future[T] = shared_future()
     start_thread(name, complete, future, function)
     return future
 
 
-def complete(future: Future[T], function: Callable[[], T]) -> None:
+def complete[T](future: Future[T], function: Callable[[], T]) -> None:
     """Call `function`, and set its result or exception on `future`."""
     try:
         result = function()

@@ -3,7 +3,7 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import Self, TypeVar
+from typing import Self
 from weakref import WeakValueDictionary
 
 from polity_cli.api import Polity
@@ -16,7 +16,6 @@ from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, LostElection
 from polity_cli.system.clock import Deadline
 
-T = TypeVar("T")
 connected: WeakValueDictionary[int, Polity] = WeakValueDictionary()
 """The results of `Cluster.connect`, by `id`. They stay on their node when a `FakeCluster` starts."""
 
@@ -67,7 +66,7 @@ class Cluster(ABC):
         with self.connect() as polity:
             return polity.run_recall_election(role).result()
 
-    def wait_for(self, condition: Callable[[], T], timeout_s: float = 30) -> T:
+    def wait_for[T](self, condition: Callable[[], T], timeout_s: float = 30) -> T:
         """Return the first true result of `condition`. Raises a TimeoutError."""
         return wait_for(condition, timeout_s, "the condition")
 

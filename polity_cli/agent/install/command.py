@@ -9,7 +9,7 @@ from polity_cli.core.config.merge import MergedConfig, merge_files
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, VARIABLES, Settings, load
 from polity_cli.core.consensus.shell import shell_line
 
-Options = dict[str, str]
+type Options = dict[str, str]
 """The agent's options by their names in `load`, and also "vote" (whose value is empty) and "expect"."""
 PATHS = "config", "state_dir", "rpc_auth_file"
 _SETTINGS = "zone", "namespace", "rpc_addr", *PATHS

@@ -47,7 +47,7 @@ from polity_cli.system import locks
 from polity_cli.system.programs import own_program, which
 from polity_cli.system.waits import waiting_for
 
-Report = Callable[[str], object]
+type Report = Callable[[str], object]
 """Shows a line to the user."""
 _LOCK_WAIT_S = 120.0
 """Another call may have to wait for an agent to stop, and for the next one to start."""

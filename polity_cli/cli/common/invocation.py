@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cached_property
 from math import inf
-from typing import TypeVar
 
 import click
 
@@ -43,7 +42,6 @@ from polity_cli.errors import (
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
 
-T = TypeVar("T")
 _SETUP_COMMANDS = ("init", "join")
 """These start Serf themselves, so their user is past trying polity out."""
 _COMMANDS_NEEDING_LEDGER = "dissolve", "voters rescue"
@@ -173,7 +171,7 @@ class Invocation:
                 self.deadline.at_s += monotonic() - started_s
             yield
 
-    def with_retries(self, operation: Callable[[], T]) -> T:
+    def with_retries[T](self, operation: Callable[[], T]) -> T:
         """Call `operation`. With --wait, retry while too few voters answer to decide or to bootstrap."""
         while True:
             try:

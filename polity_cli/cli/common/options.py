@@ -15,7 +15,7 @@ from polity_cli.core.consensus.tenure import MAX_SEATS, usable_reason
 from polity_cli.core.operations.user_reasons import user_reason
 from polity_cli.errors import BadInput
 
-Function = Callable[..., Any]
+type Function = Callable[..., Any]
 """The callback of a command, which returns the exit code."""
 
 

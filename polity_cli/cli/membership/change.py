@@ -1,7 +1,6 @@
 """Implements `polity voters add`, `remove`, `replace`, `rule` and `sync`, which change the voter list."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import click
 
@@ -16,12 +15,10 @@ from polity_cli.core.membership.policy import nodes_of, size_with_spares
 from polity_cli.core.membership.reconcile import nodes_that_left
 from polity_cli.core.membership.voters import VoterListStatus, VoterSetPlan
 
-F = TypeVar("F", bound=Callable[..., object])
-
 _EXITS = (2, 5, 6, 7, 8, 130)
 
 
-def _with_change_options(function: F) -> F:
+def _with_change_options[F: Callable[..., object]](function: F) -> F:
     """Add the options that all changes have in common."""
     for option in (
         click.option(

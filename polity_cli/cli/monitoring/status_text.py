@@ -26,7 +26,7 @@ _HEALTHY_STATES = (
     JobState.DONE,
     JobState.UNKNOWN,
 )
-_Row = Sequence[str]
+type _Row = Sequence[str]
 
 
 def screen(view: StatusView, *, shows_all: bool) -> list[str]:

@@ -7,7 +7,7 @@ from polity_cli.core.transport.questions import Body
 from polity_cli.core.wire.affiliation import AFFILIATION, Affiliation
 from polity_cli.system.clock import Deadline
 
-AskAgents = Callable[[Collection[str], str, Body, Deadline], Iterator[tuple[str, Body]]]
+type AskAgents = Callable[[Collection[str], str, Body, Deadline], Iterator[tuple[str, Body]]]
 """The type of `Session.ask_agents`."""
 
 PROBE_S = 1.5

@@ -14,7 +14,7 @@ from polity_cli.core.wire import codec, voter_list_codec
 from polity_cli.core.wire.frames import MAX_BYTES
 from polity_cli.system.clock import Deadline, random_bytes
 
-SendToAgents = Callable[[Collection[str], bytes, Deadline], Iterator[tuple[str, bytes]]]
+type SendToAgents = Callable[[Collection[str], bytes, Deadline], Iterator[tuple[str, bytes]]]
 """Sends a message to the agents of some nodes, and yields their replies."""
 
 

@@ -15,7 +15,7 @@ from polity_cli.core.client.stale_nodes import StaleNodes, in_other_clusters
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus import survey
 from polity_cli.core.consensus.ballot import ID_BYTES, round_of_time
-from polity_cli.core.consensus.machine import Machine, Randomness, S, Step
+from polity_cli.core.consensus.machine import Machine, Randomness, Running, Step
 from polity_cli.core.consensus.operation import Purpose, RetryTiming, Verdict
 from polity_cli.core.consensus.rollback import RollbackDetector, Source
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList
@@ -27,7 +27,7 @@ from polity_cli.system import clock
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.stop import Stop
 
-Watch = Callable[["Sent | Replied | Waiting"], None]
+type Watch = Callable[[Sent | Replied | Waiting], None]
 
 _TICK_S = 0.2
 """How often a waiting operation wakes up, to check for a stop request.
@@ -199,7 +199,7 @@ class Broadcaster:
         if self.waits_for_agent:
             self.network.allow_slow_agent(min(deadline.at_s, self._caller_deadline_s))
 
-    def drive(
+    def drive[S: Running](
         self,
         machine: Machine[S],
         step: Step[S],
@@ -246,7 +246,9 @@ class Broadcaster:
                     hint=error.hint + "; then " + advice if error.hint else advice,
                 ) from error
 
-    def _next_step(self, machine: Machine[S], state: S, deadline: Deadline, cluster_id: bytes) -> Step[S]:
+    def _next_step[S: Running](
+        self, machine: Machine[S], state: S, deadline: Deadline, cluster_id: bytes
+    ) -> Step[S]:
         """Wait for an answer, or for the time at which the machine wakes up, and return what follows."""
         now_s = monotonic()
         wake_at_s = state.wake_at_s
@@ -382,7 +384,7 @@ class Broadcaster:
         raise self.conflict_error(mine, self.cluster_id_by_node | conflicts, warning)
 
 
-def _may_take_effect(machine: Machine[S], state: S) -> bool:
+def _may_take_effect[S: Running](machine: Machine[S], state: S) -> bool:
     outcome = machine.give_up(state).state.outcome
     return outcome is not None and outcome.may_take_effect
 

@@ -4,7 +4,6 @@ import errno
 import os
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
-from typing import TypeVar
 
 from polity_cli.core.client.local import node_name
 from polity_cli.core.config.paths import file_of
@@ -20,8 +19,6 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system import disks, uwsgi
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
-
-C = TypeVar("C", bound=SerfClient)
 
 SERF_LIMIT_S = 10.0
 """The timeout of a call to Serf.
@@ -44,7 +41,7 @@ def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfCl
     return open_client(SerfClient, settings, limit_s)
 
 
-def open_client(kind: type[C], settings: Settings, limit_s: float = SERF_LIMIT_S) -> C:
+def open_client[C: SerfClient](kind: type[C], settings: Settings, limit_s: float = SERF_LIMIT_S) -> C:
     """Like `connect_to_serf`, but for any subclass of `SerfClient`."""
     return kind.connect(
         settings.rpc_addr,

@@ -1,13 +1,10 @@
 """Lets a session continue when this node's ledger turns out to be unreadable."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.voter.schema import UnreadableLedger
 from polity_cli.errors import Unfit
-
-T = TypeVar("T")
 
 
 class LedgerReader:
@@ -25,7 +22,7 @@ class LedgerReader:
         self.ledger = ledger
         self.fault = fault
 
-    def read(self, function: Callable[[Ledger], T], default: T) -> T:
+    def read[T](self, function: Callable[[Ledger], T], default: T) -> T:
         """Return `function(ledger)`, or `default` if there is no readable ledger. Raises LedgerError."""
         if self.ledger is None:
             return default

@@ -4,7 +4,6 @@ A role is *unsettled* if the replies so far do not prove its current tenure.
 """
 
 from collections.abc import Callable, Collection, Mapping
-from typing import TypeVar
 
 from polity_cli.core.client.broadcast import Broadcaster, Replied
 from polity_cli.core.client.explain import BOTH_QUORUMS
@@ -25,8 +24,6 @@ from polity_cli.core.transport.port import ANSWER_S, Received
 from polity_cli.core.wire import codec, voter_list_codec
 from polity_cli.errors import NoQuorum
 from polity_cli.system.clock import Deadline, monotonic
-
-R = TypeVar("R", m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)
 
 NOBODY_ANSWERED = "no voter of this cluster answered"
 _MAX_SENDS = 6
@@ -259,7 +256,7 @@ def _merge_register_lists(
     return page
 
 
-def _with_late_replies(
+def _with_late_replies[R: (m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)](
     voters: Broadcaster, answers: list[R], voter_list: VoterList, deadline: Deadline, wait_s: float
 ) -> list[R]:
     """Return the answers of a quorum, plus the answers of other voters that arrive within `wait_s`."""
@@ -460,7 +457,7 @@ def _fetch_remaining_pages(
     return None
 
 
-def _ask_quorum(
+def _ask_quorum[R: (m.RoleList, m.RegisterList, m.TenureList, m.Lease, m.LeaseList, m.State)](
     voters: Broadcaster,
     ask: Callable[[Head], m.Query],
     kind: type[R],

@@ -13,7 +13,7 @@ A *record* (`VoterList`) is one version of the voter list, and the epoch is its 
 """
 
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol, Self, TypeVar
+from typing import Any, NamedTuple, Protocol, Self
 
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.machine import Codec, Randomness, Running, Step
@@ -35,8 +35,6 @@ class FollowsEpochs(Running, Protocol):
     def fetches(self) -> int: ...
     def _replace(self, *args: Any, **fields: Any) -> Self: ...
 
-
-FollowerT = TypeVar("FollowerT", bound=FollowsEpochs)
 
 MAX_FETCH_ATTEMPTS = 4
 """How many times a page of a newer record is requested before the operation continues without it."""
@@ -98,7 +96,7 @@ class RecordFetch(NamedTuple):
         return codec.decode_record(data)
 
 
-def on_reply(
+def on_reply[FollowerT: FollowsEpochs](
     state: FollowerT,
     node: str,
     reply: m.Reply,
@@ -144,7 +142,7 @@ def on_reply(
     return Step(state)
 
 
-def fetch_again(state: FollowerT, until_s: float) -> Step[FollowerT] | None:
+def fetch_again[FollowerT: FollowsEpochs](state: FollowerT, until_s: float) -> Step[FollowerT] | None:
     """Request the current page of a newer record again.
 
     Returns None if no fetch is in progress, or if it has taken too long.

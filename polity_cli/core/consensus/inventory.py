@@ -17,7 +17,7 @@ from polity_cli.core.consensus import horizon, tally
 from polity_cli.core.consensus.messages import BallotList, RoleBallots, RoleList
 from polity_cli.core.consensus.voter_list import VoterList
 
-Waiting = tuple[tuple[int, str], ...]
+type Waiting = tuple[tuple[int, str], ...]
 """Roles that are not carried over yet, as pairs of the role's highest known round and its name."""
 
 

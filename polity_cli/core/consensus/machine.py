@@ -13,12 +13,10 @@ randomness and the encoding of records are arguments.
 """
 
 from collections.abc import Collection
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 from polity_cli.core.consensus.messages import Query, Reply
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList
-
-S = TypeVar("S", bound="Running")
 
 
 class Randomness(Protocol):
@@ -77,7 +75,7 @@ class Running(Protocol):
         """Return whether this reply of a node matters to the operation."""
 
 
-class Step(NamedTuple, Generic[S]):
+class Step[S: Running](NamedTuple):
     """The new state of an operation, and the messages to send. `again` marks a retransmission."""
 
     state: S
@@ -85,7 +83,7 @@ class Step(NamedTuple, Generic[S]):
     again: bool = False
 
 
-class Machine(Protocol[S]):
+class Machine[S: Running](Protocol):
     """The interface of the four state machine modules."""
 
     def on_reply(

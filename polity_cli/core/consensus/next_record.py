@@ -13,7 +13,7 @@ from polity_cli.core.consensus.reconfiguration_state import ReconfigurationVerdi
 from polity_cli.core.consensus.reconfiguration_steps import back_off, enter, finish, offer_pages
 from polity_cli.core.consensus.voter_list import VoterList
 
-Next = Step[Reconfiguration]
+type Next = Step[Reconfiguration]
 
 
 def prepare(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:

@@ -71,7 +71,7 @@ from polity_cli.core.consensus.reconfiguration_steps import (
 )
 from polity_cli.core.consensus.voter_list import VoterList, VoterSet
 
-Next = Step[Reconfiguration]
+type Next = Step[Reconfiguration]
 
 MAX_WAIT_FACTOR = 4
 """Repeated waits grow up to this multiple of the first wait."""

@@ -12,7 +12,7 @@ from polity_cli.core.consensus.operation import RetryTiming
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
 
-Registers = dict[str, m.Register]
+type Registers = dict[str, m.Register]
 
 _ASK_AGAIN_S = 0.5
 """More than a round trip by Serf, with a gossip tick in each direction."""

@@ -37,7 +37,7 @@ from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.messages import MAX_SERIAL, Refusal, Reply
 from polity_cli.core.consensus.shell import shell_word
 
-Source = tuple[str, bytes]
+type Source = tuple[str, bytes]
 """A node's name, and the id of the voter on it."""
 
 ROLLED_BACK = MAX_SERIAL + 1

@@ -9,9 +9,9 @@ from polity_cli.core.consensus.machine import Codec, Progress, Randomness, Step
 from polity_cli.core.consensus.operation import RetryTiming
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList
 
-Head = tuple[bytes, bytes, int]
+type Head = tuple[bytes, bytes, int]
 """The first fields of a request: attempt, polity and epoch."""
-Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.LeaseList | m.State
+type Answer = m.RoleList | m.RegisterList | m.TenureList | m.Lease | m.LeaseList | m.State
 
 QUICK_ASKS = 4
 """This many quick requests make up for lost packets.

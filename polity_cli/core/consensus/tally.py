@@ -15,7 +15,7 @@ from polity_cli.core.consensus.recovery import recover
 from polity_cli.core.consensus.tenure import NO_CLAIM, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 
-States = Mapping[bytes, State]
+type States = Mapping[bytes, State]
 
 
 class Chosen(NamedTuple):

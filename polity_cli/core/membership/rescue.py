@@ -50,7 +50,7 @@ from polity_cli.system import files
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
 _FOLLOWED = ".before-following-"
 
-SurvivorLogs = dict[str, list[Sequence[HistoryEntry]]]
+type SurvivorLogs = dict[str, list[Sequence[HistoryEntry]]]
 """For each role, its log on each survivor."""
 
 

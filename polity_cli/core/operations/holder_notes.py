@@ -8,7 +8,6 @@ a quorum, as in `polity log`, or is left out.
 import re
 from collections.abc import Iterable
 from contextlib import nullcontext, suppress
-from typing import TypeVar
 
 from polity_cli.core.client.local import stored_name, tenure_in
 from polity_cli.core.client.session import Session
@@ -20,8 +19,6 @@ from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import LedgerError, PolityError, RoleTaken
 from polity_cli.system.clock import Deadline
 from polity_cli.system.local_time import local_time
-
-E = TypeVar("E", bound=PolityError)
 
 _MAX_ENTRIES = 10
 """How many log entries to search. A voter accepts few competing proposals for one term."""
@@ -45,7 +42,7 @@ def holder_note(session: Session, role: str, tenure: Tenure | None = None) -> st
     return _note_from(entry, role, with_time=has_time)
 
 
-def add_holder_note(error: E, session: Session, role: str, tenure: Tenure | None = None) -> E:
+def add_holder_note[E: PolityError](error: E, session: Session, role: str, tenure: Tenure | None = None) -> E:
     """Add the `holder_note` and the `reason` to a refusal, and return that.
 
     A user's text must stay out of the hint. With several seats, the reason is that of the error's `holder`.

@@ -7,12 +7,9 @@ The CLI and the library share the code that raises errors. Where their wording d
 from collections.abc import Iterator
 from contextlib import contextmanager
 from inspect import isfunction
-from typing import TypeVar
 
 from polity_cli.errors import PolityError
 from polity_cli.hints import library_text, text_of
-
-T = TypeVar("T")
 
 
 @contextmanager
@@ -29,7 +26,7 @@ def library_errors() -> Iterator[None]:
         raise
 
 
-def rewords_errors(cls: type[T]) -> type[T]:
+def rewords_errors[T](cls: type[T]) -> type[T]:
     """Wrap the constructor and each public method of a class in `library_errors`."""
     for name, member in list(vars(cls).items()):
         if isinstance(member, classmethod):

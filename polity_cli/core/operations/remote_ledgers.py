@@ -5,7 +5,7 @@ This uses ordinary protocol messages, which agents of every version answer on a 
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.core.client import queries
 from polity_cli.core.client.agent_records import first_pages, whole_record
@@ -21,8 +21,6 @@ from polity_cli.core.wire.frames import MAX_BYTES
 from polity_cli.core.wire.log_pages import LOG_PAGE, LogPage
 from polity_cli.system.clock import Deadline
 
-T = TypeVar("T")
-
 _ASKS = 3
 """A busy agent drops questions, and must not be mistaken for an older or a dead one."""
 _ASK_AGAIN_S = 0.3
@@ -35,7 +33,7 @@ class LedgerExtract(NamedTuple):
     leases: Collection[m.RunningLease]
 
 
-def ask_repeatedly(
+def ask_repeatedly[T](
     session: Session, nodes: set[str], ask: Callable[[list[str]], Iterable[tuple[str, T]]]
 ) -> dict[str, T]:
     """Return the answers to `ask`, which is repeated for the nodes that have not answered."""

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import messages as m
@@ -16,8 +15,6 @@ from polity_cli.core.voter import active_names
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
-
-T = TypeVar("T")
 
 
 def queue_of(session: Session, role: str, *, deadline: Deadline) -> RoleQueue | None:
@@ -203,6 +200,6 @@ def has_voting_ledger(session: Session, deadline: Deadline) -> bool:
     return me is not None and session.voter_list(deadline=deadline).node_of(me.voter) == session.node
 
 
-def _read_as_voter(session: Session, read: Callable[[Ledger], T], deadline: Deadline) -> T | None:
+def _read_as_voter[T](session: Session, read: Callable[[Ledger], T], deadline: Deadline) -> T | None:
     """Return `read(ledger)`, or None unless the ledger is readable and belongs to a listed voter."""
     return session.ledger_reader.read(read, None) if has_voting_ledger(session, deadline) else None

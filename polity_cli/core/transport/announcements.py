@@ -13,7 +13,7 @@ from polity_cli.core.consensus.rollback import SERIAL_ENTRY_BYTES
 from polity_cli.core.consensus.tenure import VOTER_LIST
 from polity_cli.core.wire import codec
 
-Announcement = m.Announce | m.Read
+type Announcement = m.Announce | m.Read
 """A decision about a role (`Announce`), or a new voter list (the `Read` from `epoch_notice`)."""
 
 HAS_AGENT = b"has agent".ljust(SERIAL_ENTRY_BYTES)

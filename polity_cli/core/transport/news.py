@@ -41,7 +41,7 @@ _RETRY_S = 1.0, 10.0
 An agent restarts within a second, but nodes with hooks never have one, and each attempt costs a call to Serf.
 """
 
-Reply = Callable[[bytes], object]
+type Reply = Callable[[bytes], object]
 
 
 class Subscribers:

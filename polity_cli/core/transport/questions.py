@@ -20,7 +20,7 @@ QUESTION = b"status of \0"
 WITHIN_S = "within_s"
 """The optional key that holds the sender's timeout."""
 
-Body = dict[str, Any]
+type Body = dict[str, Any]
 """The payload of a request or reply. It comes from another process, so every value must be validated."""
 
 

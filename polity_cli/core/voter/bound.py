@@ -27,7 +27,7 @@ _BOUND_TERM = -1
 NOTES = places.AFTER_ALL, "\x03"
 """The names of all notes lie between these two."""
 
-Leases = dict[str, tuple[str | None, int, int]]
+type Leases = dict[str, tuple[str | None, int, int]]
 """Node, term and the remaining milliseconds of each row, by its name."""
 
 

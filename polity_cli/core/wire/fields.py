@@ -2,11 +2,9 @@
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
-
-T = TypeVar("T")
 
 # msgpack allocates as many items as an array's header declares before it reads them, at each of up to 1,024
 # levels. Apart from long lists, a valid array has at most 302 items: a reply full of the shortest role names.
@@ -65,7 +63,7 @@ def check_version(version: object, supported: int, what: str) -> None:
         raise FutureVersion(f"{what} of version {version}; this program speaks version {supported}")
 
 
-def each(check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
+def each[T](check: Callable[[object], T]) -> Callable[[object], tuple[T, ...]]:
     """Return a function that decodes and checks the entries of a list that `split` has left as bytes.
 
     Each voter sends nearly the same list, which may have thousands of roles. So the latest lists are cached,

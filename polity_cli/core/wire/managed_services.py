@@ -94,7 +94,7 @@ def disks_in(work: WorkReport) -> list[Disk]:
     """Return a disk for each mount. Until its agent has inspected them, a node reports only the units."""
     units = [member for member in work.members if member.endswith(".mount")]
     if len(units) == len(work.disk_sources) == len(work.disk_uuids):
-        return list(map(Disk, units, work.disk_sources, work.disk_uuids))
+        return list(map(Disk, units, work.disk_sources, work.disk_uuids, strict=True))
     return [Disk(unit) for unit in units]
 
 

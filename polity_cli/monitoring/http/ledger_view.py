@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.core.client.local import current_roles, entered_record, known_roles
 from polity_cli.core.consensus.names import as_seen, composed
@@ -18,8 +18,6 @@ from polity_cli.monitoring.http.held_roles import HeldRolesFile
 from polity_cli.monitoring.http.holding import TenureReading
 from polity_cli.system.loop import EventLoop, Worker
 from polity_cli.system.threads import shared_future
-
-T = TypeVar("T")
 
 _PAUSE_S = 0.25
 """The pause after each save. It limits disk writes while holders change frequently."""
@@ -131,7 +129,7 @@ class LedgerView:
         self._max_names = len(self.names) + _MAX_NAMES
 
 
-def _call_with_ledger(path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
+def _call_with_ledger[T](path: str, node: str, function: Callable[..., T], *args: object) -> T | None:
     """Return `function(ledger, *args)`, or None if the ledger is missing. Raises LedgerError."""
     if (ledger := Ledger.open_existing(path, node)) is None:
         return None

@@ -2,14 +2,11 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from polity_cli.monitoring.http.holding import VALID_S
 from polity_cli.monitoring.http.quorum import Quorum
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.loop import Worker
-
-T = TypeVar("T")
 
 
 class QuorumWorker:
@@ -25,7 +22,7 @@ class QuorumWorker:
         """Whether the next query will probably fail too, so that no client should wait for it."""
         return boottime_s() < self.quorum.failed_s + VALID_S
 
-    async def ask(self, query: Callable[..., T], *args: object) -> T | None:
+    async def ask[T](self, query: Callable[..., T], *args: object) -> T | None:
         """Return `query(quorum, *args)`, or None after a failure, which `quorum.problem` then explains."""
 
         def attempt() -> T | None:

@@ -65,7 +65,7 @@ class HttpResponse(NamedTuple):
     headers: tuple[tuple[str, str], ...] = ()
 
 
-Route = Callable[[str], Awaitable[HttpResponse]]
+type Route = Callable[[str], Awaitable[HttpResponse]]
 
 
 class BadRequest(Exception):

@@ -41,7 +41,7 @@ _NOTICE_S = 10.0
 _RECONNECT_GRACE_S = 10.0
 """Runs connect to a restarted agent within this time. Until then their absence proves nothing."""
 
-Reply = Callable[[Body], object]
+type Reply = Callable[[Body], object]
 
 
 class _ReportEntry(NamedTuple):

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent import futures
 from email.utils import parsedate_to_datetime
 from http.client import HTTPException
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
 
 import requests
@@ -25,8 +25,6 @@ from polity_cli.version import __version__
 CONNECT_TIMEOUT_S = 5.0
 """Long enough for TCP to retransmit a lost SYN twice."""
 _MAX_UNFINISHED_REQUESTS = 4
-
-T = TypeVar("T")
 
 
 class HttpAnswer(NamedTuple):
@@ -145,7 +143,7 @@ class BoundedRequests:
         self._stop_requested = stop
         self._unfinished: list[futures.Future[Any]] = []
 
-    def call(self, post: Callable[[], T]) -> T:
+    def call[T](self, post: Callable[[], T]) -> T:
         """Return `post()`, subject to the timeout. Raises DeliveryFailed and DeliveryStopped."""
         self._unfinished = [request for request in self._unfinished if not request.done()]
         if len(self._unfinished) >= _MAX_UNFINISHED_REQUESTS:

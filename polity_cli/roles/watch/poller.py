@@ -36,8 +36,8 @@ from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
 from polity_cli.system.log import logger, occurrence
 from polity_cli.system.stop import Stop
 
-LastTerm = Callable[[str, str], int | None]
-Ask = Callable[[frozenset[str] | None, LastTerm], Iterable["Reading"]]
+type LastTerm = Callable[[str, str], int | None]
+type Ask = Callable[[frozenset[str] | None, LastTerm], Iterable[Reading]]
 
 _MAX_NAMES = 1000
 _FIRST_RETRY_S = 1.0

@@ -27,7 +27,7 @@ _VERSION = 1
 _SMALL_BYTES = 4096
 """A snapshot of up to one block is always replaced, because a line would not be cheaper."""
 
-Update = Mapping[str, object]
+type Update = Mapping[str, object]
 
 
 class WatchState(NamedTuple):

@@ -30,7 +30,7 @@ from polity_cli.services.units.resources import starters
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 
-Warn = Callable[[str], object]
+type Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
 """A crontab command that starts with one of these words needs a shell."""
 _SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"

@@ -34,7 +34,7 @@ This lets an attempt's output be complete by the time it is shown as finished.
 _STALLED_S = 5.0
 """When a run exits, it gives up on a destination that has accepted no output for this long."""
 
-Save = Callable[[bytes, int], object]
+type Save = Callable[[bytes, int], object]
 """A function that takes the tail of the output and its total size. It may hang or raise OSError."""
 
 

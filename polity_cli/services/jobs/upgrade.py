@@ -17,7 +17,7 @@ from polity_cli.system import systemd
 from polity_cli.system.programs import own_program
 from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read
 
-Repair = Callable[[JobUnits, JobDefinition], FileChanges]
+type Repair = Callable[[JobUnits, JobDefinition], FileChanges]
 _COMMAND = re.compile(r"^(ExecStart=-?)(.+)", re.MULTILINE)
 
 

@@ -223,7 +223,7 @@ def test_the_turns_of_three_nodes_are_no_later_than_those_of_the_agent(size):
     nodes = node_names(size)
     turns_s = sorted(election.turn_s(node, nodes, "report") for node in nodes)
     agents_s = sorted(stagger_s(node, nodes, "report", 0) for node in nodes)
-    assert all(map(operator.le, turns_s, agents_s))
+    assert all(map(operator.le, turns_s, agents_s, strict=False))
 
 
 def test_a_higher_term_in_a_ledger_of_an_earlier_cluster_does_not_end_the_wait(five, monkeypatch):

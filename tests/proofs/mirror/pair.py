@@ -170,7 +170,7 @@ def handshake(pair):
     for side, peer, is_target in zip(sides, reversed(sides), targets, strict=True):
         if is_target and side.has_all and not peer.has_all:
             raise Violation("the only current copy is overwritten")
-    return _with(Pair(), *map(_connected, sides, targets))
+    return _with(Pair(), *map(_connected, sides, targets, strict=False))
 
 
 def _is_aborted(side, peer):

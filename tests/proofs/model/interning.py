@@ -1,12 +1,9 @@
 """Small numbers in place of large values, so that states are tuples of integers."""
 
 from collections.abc import Hashable
-from typing import Generic, TypeVar
-
-T = TypeVar("T", bound=Hashable)
 
 
-class Interner(Generic[T]):
+class Interner[T: Hashable]:
     """Gives equal values the same number; `items[number]` is the value."""
 
     def __init__(self) -> None:

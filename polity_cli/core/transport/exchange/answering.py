@@ -33,7 +33,7 @@ A burst usually continues, so a short wait lets more messages share a commit and
 """
 _MAX_QUEUED_BYTES = 32 << 20
 
-_Reply = Callable[[bytes], object]
+type _Reply = Callable[[bytes], object]
 _READ_REQUESTS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
 
 

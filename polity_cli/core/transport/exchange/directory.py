@@ -1,7 +1,7 @@
 """Finds the other agents among Serf's members."""
 
 from collections.abc import Callable, Collection, Mapping
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.core.transport.endpoint import Endpoint, Peer, events_tag, tag_name
 from polity_cli.core.transport.serf_queries import VOTER_TAG
@@ -10,8 +10,6 @@ from polity_cli.errors import SerfError
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
-
-T = TypeVar("T")
 
 ASK_STATUS = b"status of "
 """This prefix and a node's name ask another agent for the status of that node in its Serf.
@@ -157,7 +155,7 @@ class Directory:
         """Send a user event, which also reaches hooks, watchers and nodes without a voter."""
         self._call(lambda serf: serf.event(self._namespace, message))
 
-    def _call(self, request: Callable[[SerfClient], T]) -> T:
+    def _call[T](self, request: Callable[[SerfClient], T]) -> T:
         self._serf = serf = self._serf or self._connect()
         try:
             return request(serf)

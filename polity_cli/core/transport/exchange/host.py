@@ -10,7 +10,7 @@ from polity_cli.core.transport.exchange.answering import BatchVoter
 from polity_cli.core.transport.questions import Body
 from polity_cli.serf.client import SerfClient
 
-ReportHandler = Callable[[Body, Callable[[Body], object]], None]
+type ReportHandler = Callable[[Body, Callable[[Body], object]], None]
 """Takes a status report from a local process, and a function that sends the reply."""
 
 

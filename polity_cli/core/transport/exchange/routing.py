@@ -16,7 +16,7 @@ from polity_cli.core.transport.questions import QUESTION
 from polity_cli.core.wire.codec import is_kind
 from polity_cli.core.wire.fields import pack
 
-_Forward = Callable[[str, bytes | None], None]
+type _Forward = Callable[[str, bytes | None], None]
 """Passes a node's name and its answer to the local process that asked.
 
 None means that the node cannot be reached, so the process should try another route, such as Serf. Empty bytes

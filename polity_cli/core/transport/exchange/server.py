@@ -24,7 +24,7 @@ from contextlib import ExitStack, nullcontext, suppress
 from functools import partial
 from io import FileIO
 from math import inf
-from typing import Any, TypeVar
+from typing import Any
 
 import msgpack
 
@@ -68,8 +68,6 @@ from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.loop import EventLoop, Worker, contain_errors, wait_for_event
 from polity_cli.system.shortage import shortage
-
-T = TypeVar("T")
 
 _POLL_EVERY_S = 5.0
 """The interval between polls of Serf's member list.
@@ -481,7 +479,7 @@ class Exchange:
         reply(answer or b"")
 
 
-async def _result_of(worker: Worker, function: Callable[..., T], *args: object) -> T | None:
+async def _result_of[T](worker: Worker, function: Callable[..., T], *args: object) -> T | None:
     """Return the result of a blocking call, or None after a SerfError or a bug."""
     result = None
     with contain_errors(SerfError):

@@ -9,13 +9,10 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable
 from math import inf
-from typing import TypeVar
 
 from polity_cli.core.transport.agent_link import HEARTBEAT_S, NOTICE
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
-
-T = TypeVar("T", bound=bytes | None)
 
 HUNG_S = 5.0
 """A voter that sends no reply for this long is considered hung, even if TCP looks healthy.
@@ -51,7 +48,7 @@ class ReplyTimer:
         """Return why the voter is considered hung, or ""."""
         return f"it has not responded for {self.lasted_s:.0f} s" if self.lasted_s >= HUNG_S else ""
 
-    def timed(self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
+    def timed[T: bytes | None](self, on_answer: Callable[[T], object]) -> Callable[[T], None]:
         """Start timing a request. Call the returned function once, with the reply or None if it is lost."""
         self._outstanding += 1
         self._since_s = min(self._since_s, monotonic())

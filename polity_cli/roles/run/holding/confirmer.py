@@ -56,7 +56,7 @@ _NO_HEARTBEATS_REASON = (
     f"{MAX_HEARTBEAT_LEASE_S} s"
 )
 
-_Key = tuple[Client, str, bytes]
+type _Key = tuple[Client, str, bytes]
 
 
 class Confirmer:

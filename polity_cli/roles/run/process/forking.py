@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable, Collection
 from contextlib import suppress
 
-Mask = Collection[int]
+type Mask = Collection[int]
 
 # Python 3.12 warns that the child may inherit a lock from another thread. `fork` rules out taking such locks.
 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning, __name__)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.config.settings import Settings
@@ -18,8 +18,6 @@ from polity_cli.services.units.supervisor.control import Control
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import complete, shared_future
 from polity_cli.system.waker import Waker
-
-T = TypeVar("T")
 
 
 class NodeParts(NamedTuple):
@@ -43,7 +41,7 @@ class NodeParts(NamedTuple):
     change: PendingChange | None = None
     """The change that started this program, unless it is already final."""
 
-    def in_background(self, name: str, work: Callable[[], T]) -> Future[T]:
+    def in_background[T](self, name: str, work: Callable[[], T]) -> Future[T]:
         """Call `work` in a new thread, and wake the main loop when it returns."""
         future: Future[T] = shared_future()
         future.add_done_callback(self.waker.wake)

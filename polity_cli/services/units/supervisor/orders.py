@@ -35,7 +35,7 @@ class StepDown:
     """
 
 
-AnyOrder = Replace | Unmanage | StepDown
+type AnyOrder = Replace | Unmanage | StepDown
 
 
 class OrderInbox:
