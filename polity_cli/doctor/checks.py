@@ -89,7 +89,7 @@ def run_checks(load: Callable[[], Settings]) -> list[Finding]:
     findings += (
         [Finding("disk", FAIL, str(hung), hung.hint)] if is_hung else check_state_dir(settings, agent_user)
     )
-    handlers: Mapping[str, str] = {}
+    handlers: Mapping[str, str] = frozendict()
     try:
         with client, connect_to_serf(settings) as serf:
             handlers = serf.stats().get("event_handlers", {})

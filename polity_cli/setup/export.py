@@ -39,8 +39,8 @@ class AddCommand(NamedTuple):
 
     role: str
     args: list[str]
-    options: Mapping[str, str] = {}
-    variables: Mapping[str, str] = {}
+    options: Mapping[str, str] = frozendict()
+    variables: Mapping[str, str] = frozendict()
 
 
 def add_commands() -> Iterator[AddCommand]:

@@ -90,7 +90,7 @@ class Settings(NamedTuple):
     log_level: str = DEFAULT_LOG_LEVEL
     zone: str = ""
     config_files: tuple[str, ...] = ()
-    sources: Mapping[str, str] = {}
+    sources: Mapping[str, str] = frozendict()
 
     def file_with(self, key: str) -> str | None:
         """Return the configuration file that has a key or a table, such as "zone" or "roles.web"."""

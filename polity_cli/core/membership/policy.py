@@ -81,12 +81,12 @@ class VoterFacts(NamedTuple):
     """Whether the list comes from an automatic bootstrap."""
     may_shrink_to_one: bool = False
     """Whether `polity leave` has stopped waiting for a spare."""
-    positions: Mapping[str, NodePosition] = {}
-    returned: Mapping[str, float] = {}
+    positions: Mapping[str, NodePosition] = frozendict()
+    returned: Mapping[str, float] = frozendict()
     """The nodes that were absent recently, and for how many seconds each has been back."""
     unreported: frozenset[str] = frozenset()
     """The candidates whose agents sent no report. They may still respond through Serf, but are tried last."""
-    unable: Mapping[str, float] = {}
+    unable: Mapping[str, float] = frozendict()
     """The live voters that are unable to vote, and for how many seconds each has been."""
     heard: frozenset[str] = frozenset()
     """The voters that this node cannot reach, but another voter can."""

@@ -21,9 +21,9 @@ _LONGEST_STEP_S = 2 * CHECK_EVERY_S
 class ObservedHealth(NamedTuple):
     """What one agent has seen of the other voters."""
 
-    unable: Mapping[str, float] = {}
+    unable: Mapping[str, float] = frozendict()
     """For how many seconds each voter has been unable to vote."""
-    probation: Mapping[str, float] = {}
+    probation: Mapping[str, float] = frozendict()
     """For how many seconds each node on probation has been working."""
 
     @property

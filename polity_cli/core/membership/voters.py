@@ -76,7 +76,7 @@ class VoterListStatus(NamedTuple):
     spares: tuple[str, ...] = ()
     stale: tuple[str, ...] = ()
     """The nodes of another cluster that are ignored (`client/stale_nodes.py`)."""
-    zones: Mapping[str, str] = {}
+    zones: Mapping[str, str] = frozendict()
     rescue_advice: str = MANUAL_RESCUE
     is_quorum_heard: bool = False
     """Whether too few voters answered, but the agents hear from enough others."""

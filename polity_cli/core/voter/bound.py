@@ -52,7 +52,7 @@ class LeaseMemory:
     a note whose lease the agent has dropped in between.
     """
 
-    kept: Mapping[str, KeptLease] = {}
+    kept: Mapping[str, KeptLease] = frozendict()
 
 
 class _VoterListLease(NamedTuple):

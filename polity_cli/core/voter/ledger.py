@@ -105,7 +105,7 @@ class Ledger:
     """The handler's cache for its latest list of registers: the key, and the encoded reply."""
     owners: tuple[object, Mapping[str, str | None]] = None, {}
     """The cache of `active_names.py`: an epoch, and the role of each use record and work lock."""
-    short_lists: Mapping[str, Sequence[str]] = {}
+    short_lists: Mapping[str, Sequence[str]] = frozendict()
     """Its other cache: the names that each kind of short list had when its first page was last requested."""
 
     def __init__(self, db: LedgerDb) -> None:

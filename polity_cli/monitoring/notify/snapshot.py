@@ -25,8 +25,8 @@ class StatusSnapshot(NamedTuple):
     work: Work | None = None
     obstacle: Problem | None = None
     take_overs: Sequence[Failover] = ()
-    reports: Mapping[str, bool] = {}
-    retries: Mapping[str, Retries] = {}
+    reports: Mapping[str, bool] = frozendict()
+    retries: Mapping[str, Retries] = frozendict()
     voters: int = 0
     catching_up: Collection[str] = ()
 

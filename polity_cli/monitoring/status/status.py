@@ -76,7 +76,7 @@ class StatusView(NamedTuple):
     error: PolityError | None = None
     facts: Sequence[RoleFacts] = ()
     changes: Sequence[HolderChange] = ()
-    reports: Mapping[str, NodeReport] = {}
+    reports: Mapping[str, NodeReport] = frozendict()
 
     @property
     def may_omit_roles(self) -> bool:

@@ -105,7 +105,7 @@ class RoleFacts(NamedTuple):
     use: RoleUse | None
     seats: Sequence[SeatFacts]
     waiting: Sequence[str] | None = None
-    unfit: Mapping[str, str] = {}
+    unfit: Mapping[str, str] = frozendict()
     drained: Sequence[str] = ()
     strays: Collection[str] = ()
     """The `unfit` nodes that cannot stop the service."""

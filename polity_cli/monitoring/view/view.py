@@ -27,14 +27,14 @@ class StandbyNote(NamedTuple):
 
 
 class _ViewFields(NamedTuple):
-    registers: Mapping[str, Tenure] = {}
+    registers: Mapping[str, Tenure] = frozendict()
     """The tenures of seats, work locks, drain marks and use records, by the names that the voters know."""
-    members: Mapping[str, str] = {}
+    members: Mapping[str, str] = frozendict()
     """The Serf status of each node."""
-    reports: Mapping[str, NodeReport] = {}
-    queues: Mapping[str, Sequence[Place]] = {}
+    reports: Mapping[str, NodeReport] = frozendict()
+    queues: Mapping[str, Sequence[Place]] = frozendict()
     """The places in each role's queue, in serving order. A role is missing if its queue is unknown."""
-    notes: Mapping[str, Mapping[str, StandbyNote]] = {}
+    notes: Mapping[str, Mapping[str, StandbyNote]] = frozendict()
     """The notes of standbys that have left a queue, keyed by role and then by node."""
     silent: Collection[str] = ()
     """The live nodes that were asked for a report and sent none. A node that votes by a hook never does."""
@@ -42,7 +42,7 @@ class _ViewFields(NamedTuple):
     """The seats whose work lock still names a previous holder, although its lease has expired."""
     renewed: Collection[str] = ()
     """Seats whose holder is known to have a current lease. Other seats may have one too."""
-    leaving: Mapping[str, int] = {}
+    leaving: Mapping[str, int] = frozendict()
     """The live nodes on which `polity leave` has been run, each with its `Node.leaving_since`."""
     retired: Collection[str] = ()
     """The nodes on which `polity leave` has succeeded, whether or not they are still running."""

@@ -219,7 +219,7 @@ class Outbox:
         if self._file is not None:
             self._file.require_snapshot()
 
-    def _write_snapshot(self, new_changes: Mapping[str, RoleChange] = {}) -> None:
+    def _write_snapshot(self, new_changes: Mapping[str, RoleChange] = frozendict()) -> None:
         """Save the whole state, as it will be once the caller has added the `new_changes`."""
         if self._file is None:
             return

@@ -33,7 +33,7 @@ class RoleChange(NamedTuple):
     seen: str
     node: str
     address: str | None = None
-    tags: Mapping[str, str] = {}
+    tags: Mapping[str, str] = frozendict()
 
     def data(self) -> dict[str, object]:
         """Convert the change for JSON output.
@@ -62,7 +62,10 @@ class SinkState:
     """
 
     def __init__(
-        self, delivered: Mapping[str, int] = {}, pending: Iterable[RoleChange] = (), knows_all: bool = False
+        self,
+        delivered: Mapping[str, int] = frozendict(),
+        pending: Iterable[RoleChange] = (),
+        knows_all: bool = False,
     ) -> None:
         self.delivered = dict(delivered)
         self.knows_all = knows_all

@@ -25,7 +25,7 @@ class JobDefinition(NamedTuple):
     role: str
     argv: tuple[str, ...]
     schedule: Schedule
-    options: Mapping[str, str] = {}
+    options: Mapping[str, str] = frozendict()
     user: str = "root"
     is_private: bool = False
     """Whether the output stays on its node."""

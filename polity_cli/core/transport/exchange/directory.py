@@ -40,7 +40,7 @@ class ClusterView(NamedTuple):
     """The `unlinked` nodes that are not on the voter list, such as a new one whose agent is starting."""
     wants_events: bool = False
     """Whether a live node has the tag that asks for announcements as Serf events."""
-    addresses: Mapping[str, str] = {}
+    addresses: Mapping[str, str] = frozendict()
     """The `Node.address` of each member that is alive or leaving."""
 
 

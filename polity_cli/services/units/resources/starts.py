@@ -18,7 +18,6 @@ a start condition for one unit, which enforces the start order.
 from collections.abc import Iterable, Iterator, Mapping
 from enum import StrEnum
 from math import inf
-from types import MappingProxyType
 from typing import NamedTuple
 
 from polity_cli.services.units.definition import Definition
@@ -76,11 +75,11 @@ class StartMark(NamedTuple):
 
 
 class StartProgress(NamedTuple):
-    marks: Mapping[str, StartMark] = MappingProxyType({})
+    marks: Mapping[str, StartMark] = frozendict()
     """The stage of each listed unit."""
     suspects: frozenset[str] = frozenset()
     """The followers that one snapshot showed as stopped. Snapshots are not atomic, so a second must agree."""
-    own_restarts: Mapping[str, int] = MappingProxyType({})
+    own_restarts: Mapping[str, int] = frozendict()
     """systemd's restart count for each follower, from when it last ran steadily."""
     is_preparing_pin: bool = False
     """Whether the term began under a pin, and starts are still blocked because they may be automatic."""

@@ -2,7 +2,6 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
-from types import MappingProxyType
 from typing import NamedTuple
 
 from polity_cli.core.client.client import Client
@@ -30,7 +29,7 @@ class Condition(NamedTuple):
     """
 
     problems: tuple[ServiceProblem, ...] = ()
-    fields: Mapping[str, object] = MappingProxyType({})
+    fields: Mapping[str, object] = frozendict()
     unfit: ServiceProblem | None = None
     """Has the effect of raising Unfit, for a check that also has fields to report."""
 
