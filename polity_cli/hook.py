@@ -11,6 +11,10 @@ import gc
 import os
 from typing import NoReturn
 
+lazy from polity_cli.core.voter import hook_event
+lazy from polity_cli.core.voter.hook_log import log_error
+lazy from polity_cli.roles.run import run_locks
+
 
 def main() -> NoReturn:
     """Handle the event that Serf describes in the environment, and exit."""
@@ -21,15 +25,10 @@ def main() -> NoReturn:
     gc.disable()  # the process lives for milliseconds, and collections would only slow its imports down
     code = 0
     try:
-        # Imported after the redirection: during an upgrade an import can fail, and its traceback must not
-        # become the answer.
-        from polity_cli.core.voter import hook_event  # noqa: PLC0415
-
+        # The import happens here, after the redirection: during an upgrade it can fail, and its traceback
+        # must not become the answer.
         hook_event.handle(answer_fd, _has_abandoned_roles)
     except BaseException as error:  # noqa: BLE001 - the log is the only place to report it
-        # The hook runs for every query, and only an error needs `logging`.
-        from polity_cli.core.voter.hook_log import log_error  # noqa: PLC0415
-
         log_error("%s: %s", type(error).__name__, error)
         code = 1
     # A normal exit would close the ledger, and so checkpoint SQLite's log, which is already durable.
@@ -38,8 +37,6 @@ def main() -> NoReturn:
 
 def _has_abandoned_roles(state_dir: str, namespace: str, node: str) -> bool:
     """Return whether a killed `polity run` has abandoned a role that should now be released."""
-    from polity_cli.roles.run import run_locks  # noqa: PLC0415 - needed only while a run holds a role
-
     return any(map(run_locks.is_left_behind, run_locks.paths(state_dir, namespace, node)))
 
 

@@ -7,7 +7,6 @@ from collections import ChainMap
 from collections.abc import Callable, MutableMapping
 from contextlib import AbstractContextManager
 from functools import partial
-from typing import TYPE_CHECKING
 
 from polity_cli.agent.features import COMPONENT_STOP_TIMEOUT_S, JOIN_TIMEOUT_S, FeatureContext
 from polity_cli.agent.jobs import job_reports, output_topics
@@ -35,10 +34,9 @@ from polity_cli.services.units.dropins.guards import guarded_units
 from polity_cli.system import systemd, systemd_signals
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import start_thread
-
-if TYPE_CHECKING:
-    from polity_cli.monitoring.http.service import HttpService
-    from polity_cli.roles.watch.watcher import AgentWatcher
+lazy from polity_cli.monitoring.http.service import HttpService
+lazy from polity_cli.monitoring.notify.service import NotifyService
+lazy from polity_cli.roles.watch.watcher import AgentWatcher
 
 
 class _ComponentThread:
@@ -191,8 +189,6 @@ class Components:
             self._watcher.join()
         self._watcher = None
         if settings.watch is not None:
-            from polity_cli.roles.watch.watcher import AgentWatcher  # noqa: PLC0415 - its webhooks take memory
-
             watcher = AgentWatcher(settings, self._watch_thread.stop, self._dialer)
             watcher.start()
             self._watcher = watcher
@@ -253,8 +249,6 @@ class Components:
         self._stop_http()
         self._http_settings = settings.http
         if settings.http is not None:
-            from polity_cli.monitoring.http.service import HttpService  # noqa: PLC0415 - server and status take memory
-
             self._http = HttpService(settings, self._report_store, self._dialer)
             self._http_thread.start(self._http.run)
             if self._node is not None and self._ledger_path is not None:  # otherwise `on_connected` does this
@@ -266,8 +260,6 @@ class Components:
         self._notify_topics.clear()
         self._report_store.notify_error = self._report_store.heartbeat_error = lambda: ""
         if settings.notify is not None:
-            from polity_cli.monitoring.notify.service import NotifyService  # noqa: PLC0415 - an HTTP client takes memory
-
             service = NotifyService(
                 settings, node, self._context.is_voter, self._notify_thread.stop, self._dialer
             )

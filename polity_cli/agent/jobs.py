@@ -4,14 +4,14 @@ from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.questions import Body, Topic
 from polity_cli.core.wire.report import WorkReport
 from polity_cli.services.jobs.names import OUTPUT_TOPIC, installed_names
+lazy from polity_cli.services.jobs import output
+lazy from polity_cli.services.jobs.inventory import added_jobs
 
 
 def job_reports(settings: Settings) -> list[WorkReport]:
     """Report the jobs that were set up with `polity job add`."""
     if not installed_names():
         return []
-    from polity_cli.services.jobs.inventory import added_jobs  # noqa: PLC0415 - takes memory
-
     return added_jobs(settings)
 
 
@@ -19,8 +19,6 @@ def output_topics(settings: Settings) -> dict[str, Topic]:
     """Return the topic through which the agent serves job output."""
 
     def answer(question: Body) -> Body:
-        from polity_cli.services.jobs import output  # noqa: PLC0415 - takes memory
-
         return output.read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
 
     return {OUTPUT_TOPIC: Topic(answer, reads_disk=True)}

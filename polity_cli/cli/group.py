@@ -1,6 +1,7 @@
 """Defines the top-level `polity` command, its help page, and the lazy loading of subcommands."""
 
 from importlib import import_module
+lazy from difflib import get_close_matches
 
 import click
 
@@ -65,8 +66,6 @@ class GuessingGroup(click.Group):
         """
         names = self.list_commands(ctx)
         if args[0] not in names and not ctx.resilient_parsing:
-            from difflib import get_close_matches  # noqa: PLC0415 - only this error needs it
-
             guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], names, 1))
             ctx.fail(f"No such command {args[0]!r}.{guess}")
         return super().resolve_command(ctx, args)

@@ -10,6 +10,7 @@ import click
 
 from polity_cli.core.consensus.names import TYPOGRAPHIC_QUOTES, invisible_in
 from polity_cli.errors import BadInput
+lazy from polity_cli.cli.runs.lock_habits import equivalent_run
 
 _COMMAND_HINTS = {
     ("nodes", "peers"): "`polity voters` lists the voters, and `polity status` shows all nodes",
@@ -54,8 +55,6 @@ def interpret(ctx: click.Context, args: list[str]) -> list[str]:
 
 def _run_line(ctx: click.Context, args: list[str]) -> str | None:
     """Translate the arguments of `polity lock`. Both flock and `consul lock` wait by default."""
-    from polity_cli.cli.runs.lock_habits import equivalent_run  # noqa: PLC0415 - only this error needs it
-
     assert isinstance(ctx.command, click.Group)
     run = ctx.command.get_command(ctx, "run")
     assert run is not None

@@ -11,6 +11,7 @@ from itertools import takewhile
 from typing import NoReturn
 
 from polity_cli.system.collector import collector_paused
+lazy from polity_cli.system.proxy import fork_runner
 
 with collector_paused():
     import click
@@ -71,8 +72,6 @@ def _run_command() -> int:
         if command in _LINUX_COMMANDS and not is_help and (unsupported := _platform_error(command)):
             return _report_error(unsupported, args)
         if command == "run" and sys.platform == "linux" and foreground_group() is not None:
-            from polity_cli.system.proxy import fork_runner  # noqa: PLC0415 - only a terminal needs it
-
             fork_runner()  # before the command's imports, which keeps the proxy small
         wake_main_thread_on_signals()
         if command is not None:

@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from polity_cli.errors import SerfUntrusted
+lazy from polity_cli.system import systemd
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
@@ -79,9 +80,6 @@ def token_receiver(addr: str) -> str:
 def _may_be_serf(uid: int, addr: str) -> bool:
     if uid == _last_users.get(addr) or _is_system_uid(uid) or _is_unmapped_uid(uid) or _is_user(uid, "serf"):
         return True
-    # Few processes get here, and importing subprocess would slow down every command.
-    from polity_cli.system import systemd  # noqa: PLC0415
-
     unit = systemd.find_unit("serf.service")
     if unit is not None and _is_user(uid, unit.user):
         return True

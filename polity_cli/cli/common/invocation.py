@@ -41,6 +41,7 @@ from polity_cli.errors import (
 )
 from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.disks import HUNG_S, hung_disk
+lazy from polity_cli.cli.common.new_node import offer_demo
 
 _SETUP_COMMANDS = ("init", "join")
 """These start Serf themselves, so their user is past trying polity out."""
@@ -205,8 +206,6 @@ class Invocation:
         elif self.interruption.signal and isinstance(error, ElectionAborted):
             code = 128 + self.interruption.signal
         if isinstance(error, SerfUnreachable) and self.command not in _SETUP_COMMANDS:
-            from polity_cli.cli.common.new_node import offer_demo  # noqa: PLC0415 - no election needs it
-
             offer_demo(error, self.settings)
         status_line.stop()
         answer = answer._replace(data={"command": self.command, **answer.data})

@@ -12,6 +12,7 @@ from polity_cli.core.transport.port import Node
 from polity_cli.errors import SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic
+lazy from polity_cli.core.consensus.describe import describe
 
 WAITING_FOR_VOTERS = "waiting for the voters"
 """The status line of an open session, until there are answers to count."""
@@ -99,8 +100,6 @@ class ProgressLine:
             terminal.say(f"{unreadable} answer{plural} could not be read (sent by {sender})")
 
     def _log_message(self, before: str, message: Query | Announce | Reply, after: str) -> None:
-        from polity_cli.core.consensus.describe import describe  # noqa: PLC0415 - only --verbose needs it
-
         self._log(f"{before}{describe(message)}{after}")
 
     def _log(self, line: str) -> None:

@@ -1,7 +1,5 @@
 """Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
-from typing import TYPE_CHECKING
-
 import click
 
 from polity_cli.cli.common import terminal
@@ -43,9 +41,10 @@ from polity_cli.errors import (
     PolityError,
     RoleTaken,
 )
-
-if TYPE_CHECKING:
-    from polity_cli.core.election.take_over import TakeOver
+lazy from polity_cli.cli.common.voter_list_text import bootstrapped
+lazy from polity_cli.core.election.leased_election import LeasedElection
+lazy from polity_cli.core.election.take_over import TakeOver
+lazy from polity_cli.core.membership.fault_tolerance import advice
 
 
 def _explain_extra_arguments(role: str, *command: str) -> BadInput:
@@ -151,13 +150,8 @@ def elect(
 
 
 def _new_take_over(session: Session, role: str = "", lease_s: int | None = None, seats: int = 1) -> TakeOver:
-    # Imported here, because these modules would slow down a plain election.
     if lease_s is None:
-        from polity_cli.core.election.take_over import TakeOver  # noqa: PLC0415
-
         return TakeOver(session)
-    from polity_cli.core.election.leased_election import LeasedElection  # noqa: PLC0415
-
     return LeasedElection(session, role, lease_s, seats)
 
 
@@ -242,8 +236,4 @@ def _answer_for_role(session: Session, decision: RoleOutcome) -> Answer:
 
 
 def _bootstrap_note(voter_list: VoterList) -> str:
-    # Imported here, because this is needed once per cluster.
-    from polity_cli.cli.common.voter_list_text import bootstrapped  # noqa: PLC0415
-    from polity_cli.core.membership.fault_tolerance import advice  # noqa: PLC0415
-
     return f"{bootstrapped(voter_list)}. {advice(voter_list)}".strip()

@@ -32,6 +32,9 @@ from polity_cli.core.transport.port import Node
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import NoQuorum, PolityError, RoleTaken, RoleUnfilled, SerfError, Unfit
 from polity_cli.system.clock import Deadline
+lazy from polity_cli.monitoring.view.queues import read_queue_view
+lazy from polity_cli.monitoring.view.standbys import waiting
+lazy from polity_cli.roles.run import halts
 
 _MIN_QUEUE_S = 0.25
 """The minimum wait for the standby list. The quorum's own response time, often 1 ms, is too short."""
@@ -236,9 +239,6 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
 
     An elected role rarely has standbys, so other voters are asked only if a run holds the role.
     """
-    from polity_cli.monitoring.view.queues import read_queue_view  # noqa: PLC0415 - `who -q` must start quickly
-    from polity_cli.monitoring.view.standbys import waiting  # noqa: PLC0415 - as above
-
     with suppress(PolityError):  # the holder is known, and that is the answer
         if not (tenure.is_leased or tenure.forbids_take_over or has_voting_ledger(session, deadline)):
             return None
@@ -271,8 +271,6 @@ def _with_holder_notes(answer: Answer, *notes: str) -> Answer:
 
 def _with_halts(answer: Answer, session: Session, tenures: Mapping[str, Tenure]) -> Answer:
     """Add a note for each seat that its holder keeps after a failure."""
-    from polity_cli.roles.run import halts  # noqa: PLC0415 - `who -q` must start quickly
-
     found = halts.ask_for_halts(session, tenures)
     notes = [
         printable(f"{halts.describe_halt(halt, tenures[seat])}; {halts.halt_hint(halt, tenures[seat])}")

@@ -23,6 +23,12 @@ from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals
+lazy from polity_cli.agent import detach, detach_report
+lazy from polity_cli.agent.components import Components
+lazy from polity_cli.agent.daemon import serve
+lazy from polity_cli.agent.install import installer
+lazy from polity_cli.agent.reload import reload_agent
+lazy from polity_cli.agent.stop import stop_agent
 
 _RESTART_HINT = "to restart the agent, run `polity agent --stop`, and then `polity agent --install`"
 _COMMAND_HINTS = {
@@ -168,8 +174,6 @@ def agent(
 
 
 def _install(options: dict[str, str]) -> int:
-    from polity_cli.agent.install import installer  # noqa: PLC0415 - see the top of this file
-
     problems = installer.install(options, _show)
     for problem in problems:
         if isinstance(problem, installer.NotInstalled):
@@ -179,8 +183,6 @@ def _install(options: dict[str, str]) -> int:
 
 
 def _uninstall(options: dict[str, str]) -> int:
-    from polity_cli.agent.install import installer  # noqa: PLC0415 - see the top of this file
-
     installer.uninstall(options, _show)
     return 0
 
@@ -199,9 +201,6 @@ def _record_xdg_state_dir(load_settings: Callable[[], Settings]) -> None:
 
 
 def _serve(load_settings: Callable[[], Settings], vote: bool, expect: int, launch: AgentLaunch) -> None:
-    from polity_cli.agent.components import Components  # noqa: PLC0415 - see the top of this file
-    from polity_cli.agent.daemon import serve  # noqa: PLC0415 - see the top of this file
-
     kill_children_on_fatal_signals()
     serve(load_settings, Components, launch, sets_voter_tag=vote, expect=expect)
 
@@ -213,8 +212,6 @@ def _detach(
     has_terminal = sys.stderr is not None and sys.stderr.isatty()
     running = ask_presence(settings)
     if running is None or running.is_stopping or has_terminal:
-        from polity_cli.agent import detach, detach_report  # noqa: PLC0415 - see the top of this file
-
         is_chosen = has_terminal or bool(location.namespace or os.environ.get("POLITY_NAMESPACE"))
         result = detach.ensure_agent(
             settings, serve, lambda text: say(f"polity: {text}"), is_chosen=is_chosen
@@ -241,8 +238,6 @@ def _detach(
 
 
 def _stop(settings: Settings) -> None:
-    from polity_cli.agent.stop import stop_agent  # noqa: PLC0415 - see the top of this file
-
     stopped = stop_agent(settings)
     if stopped is None:
         write_answer(printable(f"found no agent for Serf at {settings.rpc_addr}"))
@@ -270,6 +265,4 @@ def _reload(settings: Settings) -> None:
     if pid.isdecimal() and int(pid):
         reload_socket.request(int(pid))
         return
-    from polity_cli.agent.reload import reload_agent  # noqa: PLC0415 - see the top of this file
-
     write_answer(printable(f"reloaded the agent, {reload_agent(settings).process}"))

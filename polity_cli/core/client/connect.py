@@ -19,6 +19,7 @@ from polity_cli.serf.client import SerfClient
 from polity_cli.system import disks, uwsgi
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
+lazy from polity_cli.system import systemd
 
 SERF_LIMIT_S = 10.0
 """The timeout of a call to Serf.
@@ -177,8 +178,6 @@ class Dialer:
 
     def is_shutting_down(self, limit_s: float = 1.0) -> bool | None:
         """Return whether this machine is shutting down, or None if systemd does not answer in time."""
-        from polity_cli.system import systemd  # noqa: PLC0415 - `subprocess` would slow down every election
-
         return systemd.is_running() and systemd.is_shutting_down(limit_s)
 
     def ask_agents(

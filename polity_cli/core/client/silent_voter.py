@@ -10,6 +10,8 @@ from polity_cli.core.transport.direct import AGENT_WAIT_LIMIT_S
 from polity_cli.core.transport.endpoint import peers_of
 from polity_cli.errors import FoundingRefused, NoQuorum, NotFounded, OutcomeUnknown, PolityError, SerfError
 from polity_cli.system.clock import Deadline
+lazy from polity_cli.core.transport.agent_lock import why_not_serving
+lazy from polity_cli.core.wire.report import REPORT
 
 _PROBE_S = 1.0
 """The timeout for reaching the other agents.
@@ -63,8 +65,6 @@ def _add_cause(error: PolityError, cause: str, *, keeps_hint: bool) -> None:
 
 def _local_cause(session: Session) -> str | None:
     """Explain why this node's messages travel through Serf, if that is the problem."""
-    from polity_cli.core.transport.agent_lock import why_not_serving  # noqa: PLC0415 - would slow down elections
-
     if not session.has_agent and (why := why_not_serving(session.serf, session.namespace, session.node)):
         return f"{_NEEDS_DIRECT} {why}: {why.hint}"
     return _BLOCKED_HOOK if _is_own_voter_silent(session) else None
@@ -75,8 +75,6 @@ def _remote_cause(session: Session) -> str | None:
 
     The votes do not show that, because some may have come through Serf before the other handlers started.
     """
-    from polity_cli.core.wire.report import REPORT  # noqa: PLC0415 - would slow down every election
-
     peers = peers_of(session.serf, session.namespace)
     voters = {node.name for node in session.last_members if node.is_live_voter} - {session.node}
     listening = voters & peers.keys()

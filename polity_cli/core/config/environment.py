@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
 from polity_cli.errors import BadInput
+lazy from polity_cli.core.config.merge import merge_files
 
 DEFAULT_NAMESPACE = "polity"
 SYSTEM_CONFIG = "/etc/polity/polity.toml"
@@ -26,8 +27,6 @@ def load_for_voter(environ: Mapping[str, str] = os.environ) -> tuple[str, str]:
     namespace = variable(environ, "POLITY_NAMESPACE")
     if not state_dir or not namespace:
         # The handler that `polity serf-config` prints sets both variables, so the hook rarely needs tomllib.
-        from polity_cli.core.config.merge import merge_files  # noqa: PLC0415
-
         from_file = merge_files(config_paths(None, environ)).values
         namespace = namespace or from_file.get("namespace") or DEFAULT_NAMESPACE
         rpc_addr = variable(environ, "SERF_RPC_ADDR") or from_file.get("rpc_addr")

@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
+lazy import tomllib
 
 from polity_cli.core.config.paths import expand_home, is_in_use
 from polity_cli.core.consensus.names import invisible_in
@@ -130,8 +131,6 @@ def _read_toml(path: str) -> dict[str, object]:
         )
     if any(line.count(".") > MAX_DOTS for line in text.split("\n")):
         raise _nesting_error(path, f"a line has more than {MAX_DOTS} dots")
-    import tomllib  # noqa: PLC0415 - slows every command, and elections need no configuration file
-
     try:
         document = tomllib.loads(text)
         repr(document)  # messages quote values, and the parser accepts a hexadecimal number of any length

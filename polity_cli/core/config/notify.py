@@ -4,6 +4,7 @@ A webhook URL is a secret, so error messages never quote one.
 """
 
 from typing import Any, NamedTuple
+lazy from urllib.parse import urlsplit
 
 from polity_cli.core.config.duration import duration_setting
 from polity_cli.core.config.file import check_keys, resolve_path, setting_error
@@ -35,8 +36,6 @@ class NotifySettings(NamedTuple):
 
 def is_url(text: str) -> bool:
     """Return whether `text` is an HTTP or HTTPS URL with a server."""
-    from urllib.parse import urlsplit  # noqa: PLC0415 - slows the start of every command, and few need it
-
     try:
         parts = urlsplit(text)
         has_server = parts.scheme in ("http", "https") and bool(parts.hostname) and parts.port != 0

@@ -27,6 +27,7 @@ from polity_cli.core.consensus.names import as_seen, composed
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system.host_port import split_port
+lazy from polity_cli.core.config.token_group import group_error
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"
 DEFAULT_LOG_LEVEL = "info"
@@ -297,8 +298,6 @@ def _read_token(
     try:
         token = unquoted(read_text(path))
     except OSError as error:
-        from polity_cli.core.config.token_group import group_error  # noqa: PLC0415 - no election needs it
-
         if isinstance(error, PermissionError) and (refusal := group_error(path, http)):
             raise refusal from error
         raise BadConfiguration(

@@ -1,6 +1,7 @@
 """Defines and validates a watcher's settings, from the [watch] table or the options of `polity watch`."""
 
 from typing import NamedTuple
+lazy from urllib.parse import urlsplit
 
 from polity_cli.core.config.duration import duration_setting
 from polity_cli.core.config.file import check_keys, resolve_path, setting_error
@@ -26,8 +27,6 @@ _SECONDS = ("exec_timeout_s", "webhook_timeout_s", "every_s")
 
 def check_url(url: str) -> str:
     """Return a valid webhook URL unchanged. Raises BadInput."""
-    from urllib.parse import urlsplit  # noqa: PLC0415 - slows the start of every command, and few need it
-
     try:
         parts = urlsplit(url)
         is_valid = parts.scheme in ("http", "https") and bool(parts.hostname) and (parts.port or 1) > 0

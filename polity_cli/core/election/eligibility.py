@@ -20,6 +20,8 @@ from polity_cli.core.operations.seats import split_seat
 from polity_cli.errors import Busy, NoQuorum, NotFit, RoleTaken
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline
+lazy from polity_cli.core.config.only_if import check_eligible
+lazy from polity_cli.core.operations import uses
 
 
 class NotEligible(NotFit, RoleTaken):
@@ -85,8 +87,6 @@ def check_no_own_run(
         return
     if not (held.is_leased or held.forbids_take_over):
         return
-    from polity_cli.core.operations import uses  # noqa: PLC0415 - most elections meet no run
-
     role = session.name_of(split_seat(request.role)[0], deadline=deadline)
     if not uses.is_service(session, role, deadline):
         raise Busy(
@@ -121,8 +121,6 @@ def only_if_of(session: Session, seat: str) -> FailoverPolicy | None:
 
 def run_only_if(session: Session, policy: FailoverPolicy, deadline: Deadline) -> None:
     """Raise NotEligible if the command fails, or NoQuorum if the election is stopped or times out first."""
-    from polity_cli.core.config.only_if import check_eligible  # noqa: PLC0415 - most elections start no process
-
     leave_gate(session)  # the command may be slow, or may itself call `polity who`
     limit_s = min(policy.only_if_timeout, deadline.left_s())
     try:

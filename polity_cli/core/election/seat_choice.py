@@ -1,7 +1,6 @@
 """Chooses which seats to acquire or release when a role has several (`operations/seats.py`)."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from polity_cli.core.client.explain import ADD_TAKE_OVER
 from polity_cli.core.client.session import Session
@@ -10,9 +9,7 @@ from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.operations.seats import Seat, Seating, all_held, read_seats, seat_names, seats_to_request
 from polity_cli.system.clock import Deadline
-
-if TYPE_CHECKING:
-    from polity_cli.core.election.take_over import TakeOver
+lazy from polity_cli.core.election.take_over import TakeOver
 
 
 class SeatChoice:

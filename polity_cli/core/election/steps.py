@@ -4,8 +4,6 @@ No step can give a term two winners: that depends only on the voters' rules in `
 whether this node asks at all, and explain the answer.
 """
 
-from typing import TYPE_CHECKING
-
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
@@ -21,9 +19,8 @@ from polity_cli.core.operations.group_start import (
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.errors import LostElection, NotFounded
 from polity_cli.system.clock import Deadline
-
-if TYPE_CHECKING:
-    from polity_cli.core.election.take_over import TakeOver
+lazy from polity_cli.core.election.take_over import TakeOver
+lazy from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join
 
 
 def run_election(
@@ -97,8 +94,7 @@ def _bootstrap_if_necessary(
         session.voter_list(deadline=deadline)
         return
     except NotFounded:
-        # Imported here, so that ordinary elections do not load code that is needed once per cluster.
-        from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join  # noqa: PLC0415
+        pass  # outside the handler, so that an error of the bootstrap is not chained to this one
     bootstrap_or_join(session, deadline=deadline, give_way=starting_group.give_way)
 
 

@@ -12,7 +12,7 @@ import hashlib
 import math
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from polity_cli.core.client.explain import gone_word, manual_release_hint, recall_command
 from polity_cli.core.client.session import Session
@@ -38,9 +38,7 @@ from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, boottime_s
 from polity_cli.system.waits import waiting_for
-
-if TYPE_CHECKING:
-    from polity_cli.core.wire.report import NodeReport
+lazy from polity_cli.core.wire.report import REPORT, NodeReport
 
 SERF_DOWN_S = 45.0
 """How long a holder's Serf agent must be down before the holder counts as gone.
@@ -384,8 +382,6 @@ def _cut_short(target: Incumbent) -> OutcomeUnknown:
 
 def _report_of(session: Session, node: str, deadline: Deadline) -> NodeReport | None:
     """Return the report of a node's agent, or None if that does not answer over a direct connection."""
-    from polity_cli.core.wire.report import REPORT, NodeReport  # noqa: PLC0415 - slows the holder's election
-
     question: Body = {"fresh_s": None, "roles": []}
     answers = dict(session.ask_agents([node], REPORT, question, deadline.within(ANSWER_S)))
     return NodeReport.of(answers[node]) if node in answers else None

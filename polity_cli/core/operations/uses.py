@@ -14,6 +14,7 @@ from polity_cli.core.operations.seats import read_seats
 from polity_cli.core.operations.waiters import has_voting_ledger
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import Deadline
+lazy from polity_cli.core.operations.reports import clear_role
 
 
 def record(
@@ -113,8 +114,6 @@ def is_election(session: Session, role: str, deadline: Deadline) -> bool:
 
 def forget(session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
     """Call `Session.forget`, and deactivate the role's use record so that the name can be reused."""
-    from polity_cli.core.operations.reports import clear_role  # noqa: PLC0415 - slows an election
-
     outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
     was_forgotten = outcome.tenure is not None and outcome.tenure.is_forgotten  # perhaps by a killed command
     if outcome.verdict is Verdict.FORGOTTEN or was_forgotten:

@@ -14,6 +14,7 @@ from polity_cli.core.transport.access import AgentAddress
 from polity_cli.core.transport.agent_link import NOTICE, AgentLink, ask_and_listen
 from polity_cli.core.transport.endpoint import Peer
 from polity_cli.system.clock import Deadline
+lazy from polity_cli.core.transport.exchange.visit import visit
 
 QUESTION = b"status of \0"
 """The prefix of a question. It extends `directory.ASK_STATUS` by a byte that no node's name has."""
@@ -77,8 +78,6 @@ def send(
         yield node, data
     peers = {node: peer for node, peer in find_peers().items() if node in unreached} if unreached else {}
     if peers and deadline.left_s():
-        from polity_cli.core.transport.exchange.visit import visit  # noqa: PLC0415 - asyncio imports slowly
-
         yield from visit(peers, message, deadline.left_s()).items()
 
 

@@ -1,6 +1,7 @@
 """Selects the names for a short list of registers (`consensus/active_roles.py`) from one ledger."""
 
 from collections.abc import Collection, Iterable
+lazy from bisect import bisect_right
 
 from polity_cli.core.consensus import drain_marks, uses, work_locks
 from polity_cli.core.consensus.active_roles import RECENT_ROLES, ListKind, is_internal, possible_roles
@@ -16,8 +17,6 @@ def page(ledger: Ledger, kind: ListKind, after: str, limit: int) -> list[str]:
     and keeps them for the other pages. Every later quorum has a voter that has answered the first page. The
     roles that are held or leased are always selected anew, because the list's invariant depends on them.
     """
-    from bisect import bisect_right  # noqa: PLC0415 - no election needs it
-
     if not after or kind not in ledger.short_lists:
         ledger.short_lists = {**ledger.short_lists, kind: all_of(ledger, kind)}
         current = set()

@@ -15,6 +15,7 @@ import os
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+lazy import subprocess
 
 from polity_cli.core.config.environment import load_for_voter
 from polity_cli.core.config.paths import file_of
@@ -30,6 +31,8 @@ from polity_cli.errors import LedgerError
 from polity_cli.system.clock import SYSTEM
 from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
+lazy from polity_cli.core.config.settings import has_roles, is_candidate
+lazy from polity_cli.core.voter.hook_log import log_error
 
 _NAME_VARIABLES = {"query": "SERF_QUERY_NAME", "user": "SERF_USER_EVENT"}
 """The environment variable that has the event's name, by kind of event."""
@@ -61,8 +64,6 @@ def _handle_event(state_dir: str, namespace: str, node: str) -> bytes | None:
         )
     if kind.startswith("member-"):
         try:
-            from polity_cli.core.config.settings import has_roles  # noqa: PLC0415 - queries need no TOML parser
-
             if has_roles():
                 _start_failover(state_dir, namespace, kind)
         finally:  # a bad configuration file must not hide that a node is back
@@ -116,8 +117,6 @@ def _announces_vacancy(message: m.Message, ledger: Ledger) -> bool:
     """
     if not isinstance(message, m.Announce) or not message.tenure.is_vacant:
         return False
-    from polity_cli.core.config.settings import is_candidate  # noqa: PLC0415 - queries need no TOML parser
-
     return ledger.register(message.role).confirmed == message.tenure and is_candidate(message.role)
 
 
@@ -150,8 +149,6 @@ def _reconcile_if_due(state_dir: str, namespace: str, node: str) -> None:
         _start_rejoining(state_dir, namespace, node)
         _start_reconciling(state_dir, namespace)
     except OSError as error:
-        from polity_cli.core.voter.hook_log import log_error  # noqa: PLC0415 - only an error needs `logging`
-
         log_error("cannot check the voter list: %s", error)
 
 
@@ -218,7 +215,5 @@ def _start_polity(*arguments: str) -> None:
 
 def _spawn(command: list[str], output: str) -> None:
     """Start a process in its own session, and append what it prints to the file `output`."""
-    import subprocess  # noqa: PLC0415 - most events start no process
-
     with open(output, "ab") as file:
         subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True)

@@ -13,6 +13,7 @@ from polity_cli.monitoring.http.durations import Durations
 from polity_cli.monitoring.http.server import HttpResponse, Route
 from polity_cli.monitoring.status.status import Status
 from polity_cli.system.loop import Worker
+lazy from polity_cli.monitoring.http.metrics import Metrics
 
 _METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _FILES = {
@@ -33,9 +34,6 @@ _HEADERS = (
 
 def routes(settings: Settings, durations: Durations, dialer: Dialer | None = None) -> dict[str, Route]:
     """Return the routes by path."""
-    # Every agent imports this module, but only an agent that serves HTTP should load prometheus_client.
-    from polity_cli.monitoring.http.metrics import Metrics  # noqa: PLC0415
-
     status = Status(settings, client=Client(settings, dialer=dialer))
     metrics = Metrics(settings, durations)
     worker = Worker("http-status")  # one for all routes, because their objects are not thread-safe

@@ -11,6 +11,8 @@ from polity_cli.core.voter.hook_log import log_as_hook
 from polity_cli.errors import PolityError
 from polity_cli.system.log import logger
 from polity_cli.system.signals import StopSignal
+lazy from polity_cli.core.config.settings import load
+lazy from polity_cli.roles.failover.service import FailoverService, request_events
 
 
 def main() -> None:
@@ -27,10 +29,7 @@ def main() -> None:
 
 def manage_roles(state_dir: str, namespace: str, event: str) -> int:
     """Run the failover service until the roles are settled; return the exit code."""
-    # Imported here so that `main` logs an import that fails in the middle of an upgrade.
-    from polity_cli.core.config.settings import load  # noqa: PLC0415
-    from polity_cli.roles.failover.service import FailoverService, request_events  # noqa: PLC0415
-
+    # The lazy imports happen here, so that `main` logs one that fails in the middle of an upgrade.
     if not os.path.isdir(state_dir):
         return 0  # the node was removed, and another cluster's agent may use its address by now
     stop_signal = StopSignal()
