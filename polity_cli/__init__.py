@@ -149,7 +149,8 @@ else:  # Hide `__getattr__` from type checkers, which would otherwise accept any
         if name not in __all__ and name not in _MODULES:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         if name in __all__:
-            import_module("polity_cli.api")  # all of it, so that an upgrade cannot come between two names
+            for module in _MODULES.values():  # all of them, so that an upgrade cannot come between two names
+                import_module(module)
         return getattr(import_module(_MODULES.get(name, "polity_cli.errors")), name)
 
 

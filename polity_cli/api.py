@@ -65,7 +65,7 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork, complete, start_thread
 
-preload("serf.lamport", "version")  # the public names that this module does not import
+preload()
 
 _READ_OPTIONS = SessionOptions(waits_for_agent=True)
 _ELECTION_OPTIONS = SessionOptions(waits_for_agent=True, needs_reasons=True)

@@ -4,34 +4,15 @@ A process that can outlive an upgrade calls `preload` when it starts. From then 
 installation only through command lines and sockets. `tests/compatibility/test_preload.py` checks this.
 """
 
+import os
 import sys
+from collections.abc import Iterator
 from importlib.machinery import ModuleSpec, SourceFileLoader
-from importlib.util import find_spec
+from importlib.util import spec_from_file_location
 from types import CodeType
 
-LATE_MODULES = (
-    "core.config.token_group",
-    "core.consensus.bootstrap",
-    "core.consensus.describe",
-    "core.consensus.inventory",
-    "core.consensus.reconfiguration_state",
-    "core.membership.auto_bootstrap",
-    "core.membership.bootstrap",
-    "core.operations.bootstrap",
-    "core.operations.census",
-    "core.operations.existing_cluster",
-    "core.operations.unfinished_bootstrap",
-    "core.transport.agent_lock",
-    "core.transport.agent_socket",
-    "core.transport.exchange.connection",
-    "core.transport.exchange.limits",
-    "core.transport.exchange.tls",
-    "core.transport.exchange.visit",
-    "core.wire.report",
-    "system.sudo",
-    "system.systemd",
-)
-"""The modules that an import inside a function can add to such a process, directly or not."""
+_PREFIX = "polity_cli."
+_INSTALLED_IN = os.path.dirname(os.path.dirname(__file__))
 
 
 class _LoadedCode(SourceFileLoader):
@@ -39,10 +20,10 @@ class _LoadedCode(SourceFileLoader):
 
     def __init__(self, name: str, path: str) -> None:
         super().__init__(name, path)
-        self._code = super().get_code(name)
+        self.code = super().get_code(name)
 
     def get_code(self, fullname: str) -> CodeType | None:
-        return self._code
+        return self.code
 
 
 class _Preloaded(dict[str, ModuleSpec]):
@@ -52,18 +33,46 @@ class _Preloaded(dict[str, ModuleSpec]):
         return self.get(name)
 
 
-def preload(*others: str) -> None:
-    """Read the code of `LATE_MODULES` and `others` into memory, without running it.
+def preload() -> None:
+    """Read the code of each module that a lazy import can still load, directly or not, without running it.
 
-    Importing them instead would load asyncio and ssl, which slows down every short lock and enlarges every
-    supervisor.
+    Importing these modules instead would load asyncio and ssl, which slows down every short lock and enlarges
+    every supervisor.
     """
     preloaded = _Preloaded()
-    for module in (*LATE_MODULES, *others):
-        name = f"polity_cli.{module}"
-        spec = None if name in sys.modules else find_spec(name)
-        # A program that bundles polity in an archive has no files that an upgrade would replace.
-        if spec and type(spec.loader) is SourceFileLoader:
-            spec.loader = _LoadedCode(name, spec.loader.path)
-            preloaded[name] = spec
+    pending = set(sys.lazy_modules)
+    while pending:
+        name = pending.pop()
+        if not name.startswith(_PREFIX) or name in sys.modules or name in preloaded:
+            continue
+        if (source := _source_of(name)) is None:
+            continue
+        loader = _LoadedCode(name, source)
+        spec = spec_from_file_location(name, source)
+        assert spec is not None
+        assert loader.code is not None
+        spec.loader = loader
+        preloaded[name] = spec
+        pending.add(name.rpartition(".")[0])
+        pending.update(_possible_imports(loader.code))
     sys.meta_path.insert(0, preloaded)
+
+
+def _possible_imports(code: CodeType) -> Iterator[str]:
+    """Yield the names of the modules that a module imports, among others that are not modules."""
+    for module in code.co_names:
+        if module.startswith(_PREFIX):
+            yield module
+            if os.path.isdir(_path_of(module)):  # `from package import module`
+                yield from (f"{module}.{name}" for name in code.co_names)
+
+
+def _source_of(name: str) -> str | None:
+    """Return a module's file. There is none for another kind of name, or if polity runs from an archive."""
+    path = _path_of(name)
+    source = os.path.join(path, "__init__.py") if os.path.isdir(path) else f"{path}.py"
+    return source if os.path.isfile(source) else None
+
+
+def _path_of(name: str) -> str:
+    return os.path.join(_INSTALLED_IN, name.replace(".", os.sep))

@@ -1,4 +1,4 @@
-"""Performs a process's late imports, the ones inside functions, after its files are removed.
+"""Performs a process's lazy imports after its files are removed.
 
 It imports nothing else from polity or the tests, because that would change what is loaded.
 """
@@ -6,20 +6,18 @@ It imports nothing else from polity or the tests, because that would change what
 import ast
 import importlib
 import inspect
-import re
 import sys
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
 PACKAGE = "polity_cli"
-_INDENTED_IMPORT = re.compile(rf"^ +(from|import) {PACKAGE}\b", re.MULTILINE)
 _ONLY_AT_START = {f"{PACKAGE}.cli.main", f"{PACKAGE}.cli.guesses"}
 """These modules make their late imports before a command starts."""
 
 
 class LateImport(NamedTuple):
-    """`from module import name` in a function of `caller`, with what that function does with the name."""
+    """`lazy from module import name` in `caller`, with what that module does with the name."""
 
     caller: str
     module: str
@@ -42,20 +40,17 @@ def text_of(root, module):
 
 @cache
 def late_imports_of(text, module):
-    if not _INDENTED_IMPORT.search(text):
+    if f"lazy from {PACKAGE}" not in text and f"lazy import {PACKAGE}" not in text:
         return []
-    functions = [
-        it for it in ast.walk(ast.parse(text)) if isinstance(it, ast.FunctionDef | ast.AsyncFunctionDef)
-    ]
-    return [late for function in functions for late in _imports_in(module, function)]
+    return list(_lazy_imports_in(module, ast.parse(text)))
 
 
-def _imports_in(caller, function):
-    nodes = list(ast.walk(function))
+def _lazy_imports_in(caller, tree):
+    nodes = list(ast.walk(tree))
     for node in nodes:
-        if isinstance(node, ast.Import):
+        if isinstance(node, ast.Import) and node.is_lazy:
             yield from (LateImport(caller, it.name, "__name__") for it in node.names if PACKAGE in it.name)
-        if not isinstance(node, ast.ImportFrom) or not node.module.startswith(PACKAGE):
+        if not (isinstance(node, ast.ImportFrom) and node.is_lazy and node.module.startswith(PACKAGE)):
             continue
         for alias in node.names:
             local = alias.asname or alias.name

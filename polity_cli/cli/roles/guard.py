@@ -126,7 +126,7 @@ def guard(
         status_line.stop()  # CMD may use the terminal, and `on_wait` reports a wait for the lock
         try:
             if command:
-                preload("cli.common.new_node")
+                preload()
                 with suggesting_shell(command):
                     return guard_module.run(state, term, role, command, wait_s=wait_s, on_wait=say)
             answer = _check(state, term, role, wait_s)

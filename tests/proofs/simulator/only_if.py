@@ -1,8 +1,8 @@
 """Replaces the `only_if` command of elections, because a real process does not follow simulated time."""
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.config import only_if
 from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.election import eligibility
 from polity_cli.errors import NotFit
 
 
@@ -15,7 +15,7 @@ class SimulatedOnlyIf:
         self.meanwhile = lambda: None
         tables = {role: FailoverPolicy(role, only_if=("check",))}
         patch.setattr(Session, "failover_of", lambda _, name: tables.get(name))
-        patch.setattr(only_if, "check_eligible", self._run)
+        patch.setattr(eligibility, "check_eligible", self._run)
 
     def _run(self, policy, node, stop):
         self.runs.append(node)

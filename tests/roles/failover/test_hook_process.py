@@ -41,7 +41,7 @@ def test_the_serf_member_list_is_trusted_immediately_after_a_node_loss_event(
         def run_after_event(self) -> None:
             runs.append(self._is_settled)
 
-    monkeypatch.setattr("polity_cli.roles.failover.service.FailoverService", FailoverService)
+    monkeypatch.setattr(hook_process, "FailoverService", FailoverService)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     assert hook_process.manage_roles(str(config.parent), "lab", event) == 0
     assert runs == [is_settled]
