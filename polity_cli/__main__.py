@@ -1,5 +1,5 @@
 """Runs the `polity` command for `python -m polity_cli`."""
 
-from polity_cli.cli.main import main
+from polity_cli.cli.start import main
 
 main()

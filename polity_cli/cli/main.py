@@ -1,4 +1,4 @@
-"""Provides the entry point of `polity`. Each command returns an exit code, and `main` exits with it."""
+"""Runs the command line of `polity`. Each command returns an exit code, and `main` exits with it."""
 
 import gc
 import os
@@ -157,7 +157,3 @@ def _unset_coerced_locale() -> None:
         with suppress(OSError), open("/proc/self/environ", "rb") as original:  # some containers have no /proc
             if b"\0LC_CTYPE=" not in b"\0" + original.read():
                 del os.environ["LC_CTYPE"]
-
-
-if __name__ == "__main__":
-    main()

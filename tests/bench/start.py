@@ -14,11 +14,12 @@ from tests.support.releases import LATEST, ROOT, export
 
 _NOISE = 1.03
 """The ratio up to which a start counts as no slower than that of the latest release."""
-_COMMAND = "polity_cli.cli.main"
+_COMMAND = "import polity_cli.__main__"
+_HOOK = "from polity_cli.hook import main; main()"
 
 
 def measure_start(report, rounds, node):
-    """Measures the hook, `polity elect` and `polity run` on a node of a bootstrapped cluster."""
+    """Measures the hook and the most frequent commands on a node of a bootstrapped cluster."""
     with TemporaryDirectory() as release, TemporaryDirectory() as state_dir:
         assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
         query = {
@@ -30,15 +31,18 @@ def measure_start(report, rounds, node):
             "SERF_TAG_POLITY": "voter",
         }
         cases = (
-            ("polity-hook", "polity_cli.hook", (), {**os.environ, **query}),
+            ("polity-hook", _HOOK, (), {**os.environ, **query}),
             ("polity elect", _COMMAND, ("elect", "start"), node.env),
             ("polity run", _COMMAND, ("run", "start-run", "--", "true"), node.env),
+            ("polity who", _COMMAND, ("who", "start"), node.env),
+            ("polity status", _COMMAND, ("status",), node.env),
+            ("polity --help", _COMMAND, ("--help",), node.env),
         )
-        for name, module, words, env in cases:
+        for name, program, words, env in cases:
             times = [], []
             for _ in range(rounds + 2):
                 for source, taken in zip((ROOT, release), times, strict=True):
-                    taken.append(_processor_s(module, words, {**env, "PYTHONPATH": str(source)}))
+                    taken.append(_processor_s(program, words, {**env, "PYTHONPATH": str(source)}))
             now, before = (taken[2:] for taken in times)  # the first rounds warm the caches
             report.ratio(f"{name}: processor time, to {LATEST}", now, before, _NOISE)
 
@@ -56,8 +60,8 @@ def measure_commands(report, rounds, node):
             report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, _NOISE)
 
 
-def _processor_s(module, words, env):
-    command = [sys.executable, "-P", "-c", f"from {module} import main; main()", *words]
+def _processor_s(program, words, env):
+    command = [sys.executable, "-P", "-c", program, *words]
     payload = codec.encode(Read(bytes(8), b"", 0, ""))
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(command, env=env, input=payload, capture_output=True, check=True)
@@ -69,10 +73,9 @@ def _processor_s(module, words, env):
 def measure_elect_start(report, rounds, node):
     """Measures `polity elect`, relative to a Python that only imports the libraries that it cannot avoid."""
     baseline = "import click, msgpack, sqlite3, tomllib, logging"
-    elect = f"from {_COMMAND} import main; main()"
     with TemporaryDirectory() as release:
         assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
-        times = {(baseline, ROOT): [], (elect, ROOT): [], (elect, release): []}
+        times = {(baseline, ROOT): [], (_COMMAND, ROOT): [], (_COMMAND, release): []}
         for _ in range(rounds):
             for (program, source), taken in times.items():
                 command = [sys.executable, "-P", "-c", program, "elect", "start"]
@@ -81,7 +84,7 @@ def measure_elect_start(report, rounds, node):
                     command, env={**node.env, "PYTHONPATH": str(source)}, capture_output=True, check=True
                 )
                 taken.append(time.perf_counter() - began)
-        modules, earlier_modules = (_count_modules(elect, source, node) for source in (ROOT, release))
+        modules, earlier_modules = (_count_modules(_COMMAND, source, node) for source in (ROOT, release))
     imports, now, before = times.values()
     report.ratio("polity elect: time, to importing its libraries", now, imports, 1.8)
     report.ratio(f"polity elect: time, to {LATEST}", now, before, _NOISE)

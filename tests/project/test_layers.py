@@ -54,7 +54,7 @@ ROOMS = [
 ]
 
 # The election core is everything that these modules import, directly or not, and even inside a function.
-CORE_ENTRY_POINTS = ["cli.main", "cli.roles.elect", "core.voter.hook_event", "agent.daemon"]
+CORE_ENTRY_POINTS = ["cli.start", "cli.roles.elect", "core.voter.hook_event", "agent.daemon"]
 CORE_PACKAGES = {"cli", "agent", "core", *(name for layer in BELOW_THE_TIERS for name in layer)}
 
 # The consensus package may not use the clock, random numbers, files or the network.

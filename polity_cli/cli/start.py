@@ -1,0 +1,60 @@
+"""Provides the entry point of `polity`, which chooses how to import before it imports anything else.
+
+Help, shell completion and the commands that only read import each module when they first use it. All others
+import at the start, because an import can fail or block. That must not happen after an election has been won,
+at a lease's deadline, in a forked watchdog, or after an upgrade has replaced the files.
+"""
+
+import os
+import sys
+
+lazy from polity_cli.cli import main as command_line
+
+_READERS = ("doctor", "export", "log", "members", "metrics", "roles", "serf-config", "slots", "status", "who")
+_GROUPS = ("job", "notify", "service", "voters")
+_HELP = ("--help", "-h")
+_UNLIMITED_WAITS = ("--wait", "--watch")
+"""With these options, a command can outlive an upgrade."""
+
+_EAGER_MODULES = (
+    "polity_cli.cli.main",
+    "polity_cli.cli.common.interruption",
+    "polity_cli.system.process_exit",
+    "polity_cli.system.shortage",
+    "polity_cli.system.signals",
+    "polity_cli.system.stop",
+)
+"""These run in signal handlers, or after the process has run out of memory or file descriptors."""
+
+
+def main() -> None:
+    """Run the command line in `sys.argv`, and exit with one of the documented exit codes."""
+    if os.environ.get("_POLITY_COMPLETE") or only_reads(sys.argv[1:]):
+        sys.set_lazy_imports_filter(_may_be_lazy)
+        sys.set_lazy_imports("all")
+    command_line.main()
+
+
+def only_reads(args: list[str]) -> bool:
+    """Return whether a command line certainly changes nothing, and ends within its timeout."""
+    if any(arg.startswith(_UNLIMITED_WAITS) for arg in args):
+        return False
+    match args:
+        case [] | ["--help" | "-h" | "help" | "--version" | "version", *_]:
+            return True
+        # Further on, the option could be the value of another one, or belong to the command of a lock.
+        case [_, option] if option in _HELP:
+            return True
+        case [group, _, option] if group in _GROUPS and option in _HELP:
+            return True
+        case ["job", "list" | "logs", *_] | ["service", "list", *_]:
+            return True
+        case ["voters", *options]:
+            return all(option.startswith("-") for option in options)
+        case _:
+            return args[0] in _READERS
+
+
+def _may_be_lazy(importer: str | None, *_: object) -> bool:
+    """Return whether a module's imports may wait. Other projects' modules can rely on their side effects."""
+    return importer is not None and importer.startswith("polity_cli.") and importer not in _EAGER_MODULES
