@@ -17,13 +17,9 @@ concurrency:
 
 jobs:
   quick:
-    name: Checks and quick tests on Python ${{ matrix.python }}
+    name: Checks and quick tests
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.15"]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -31,9 +27,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
-      # Without an environment, the scripts would create one with another Python.
-      - run: python -m venv .venv
+          python-version-file: .python-version
       - run: scripts/check
       # With CI=true, a test that needs root would fail instead of being skipped.
       - run: env -u CI scripts/test

@@ -7,7 +7,6 @@ import click
 
 from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
-from polity_cli.errors import BadInput
 from polity_cli.system.manual import manual_page
 from polity_cli.version import __version__
 
@@ -60,10 +59,7 @@ class GuessingGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Reject an unknown command, and suggest a similar one.
-
-        click suggests only loaded commands. For a name like ./backup, click 8.1 would exit with 0.
-        """
+        """Reject an unknown command, and suggest a similar one. click suggests only loaded commands."""
         names = self.list_commands(ctx)
         if args[0] not in names and not ctx.resilient_parsing:
             guess = "".join(f" Did you mean {name!r}?" for name in get_close_matches(args[0], names, 1))
@@ -91,10 +87,6 @@ class LazyGroup(GuessingGroup):
         click.Command.format_options(self, ctx, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        # Without a command, click 8.1 would print the help and exit with status 0, which means success.
-        if not args and not ctx.resilient_parsing:
-            click.echo(ctx.get_help(), err=True)
-            ctx.exit(BadInput.exit_code)
         return super().parse_args(ctx, args if ctx.resilient_parsing else guesses.interpret(ctx, args))
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -454,7 +454,7 @@ def _in_background(function: Callable[[], object]) -> None:
     """Call `function` in a new thread, because it may be slow and must not block `close`."""
     try:
         start_thread_atomically("polity standby", function)
-    except RuntimeError:  # Python 3.12 starts no thread while it exits
+    except RuntimeError:  # Python starts no thread while it exits
         function()
 
 

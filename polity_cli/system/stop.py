@@ -9,10 +9,9 @@ from typing import Any
 
 
 class Wakeup:
-    """Interrupts one thread's current or next sleep. Signal handlers and finalizers may call `wake`.
+    """Interrupts one thread's current or next sleep.
 
-    The standard classes are unsuitable: `threading.Event.set` takes a lock, and before Python 3.13,
-    `queue.SimpleQueue.get` blocks forever if its timeout expires while the thread is waiting for a CPU.
+    Signal handlers and finalizers may call `wake`, unlike `threading.Event.set`, which takes a lock.
     """
 
     def __init__(self) -> None:

@@ -5,7 +5,6 @@ process from exiting. Daemon threads do not.
 """
 
 import _thread
-import atexit
 import os
 import signal
 import threading
@@ -17,7 +16,6 @@ from polity_cli.system.clock import SYSTEM
 from polity_cli.system.forks import after_fork
 from polity_cli.system.greenlets import run_until_fork
 
-_LONGEST_START_S = 1.0
 _LONGEST_EXIT_S = 1.0
 """How long to wait for threads that are about to exit. Those of an open hold or watch never do."""
 _starting: set[object] = set()
@@ -110,12 +108,4 @@ def await_threads_before_fork() -> None:
             return
 
 
-def _await_starts() -> None:
-    """Let new threads begin before the interpreter ends. Python before 3.11.6 would crash (gh-108987)."""
-    until_s = SYSTEM.monotonic() + _LONGEST_START_S
-    while _starting and SYSTEM.monotonic() < until_s:
-        SYSTEM.sleep(0.001)
-
-
-atexit.register(_await_starts)
 after_fork(_starting.clear)

@@ -1,4 +1,4 @@
-"""Provides kernel timers that keep counting during suspend, unlike the timers in Python 3.11."""
+"""Provides kernel timers that keep counting during suspend, unlike the timeouts of Python."""
 
 import ctypes
 import os
@@ -46,11 +46,11 @@ class Alarm:
     """Wakes one thread. Any thread may set it. See timerfd_create(2). Raises OSError."""
 
     def __init__(self) -> None:
-        self._fd = _check(_library().timerfd_create(time.CLOCK_BOOTTIME, os.O_CLOEXEC))
+        self._fd = os.timerfd_create(time.CLOCK_BOOTTIME)
 
     def set(self, at_s: float) -> None:
         """Set the alarm for `at_s` on the `boottime_s` clock, replacing any previous time."""
-        _check(_library().timerfd_settime(self._fd, _TIMER_ABSTIME, _once_at(at_s), None))
+        os.timerfd_settime(self._fd, flags=os.TFD_TIMER_ABSTIME, initial=at_s)
 
     def fileno(self) -> int:
         return self._fd
@@ -89,8 +89,7 @@ def _library() -> ctypes.CDLL:
     return ctypes.CDLL(None, use_errno=True)
 
 
-def _check(result: int) -> int:
+def _check(result: int) -> None:
     if result < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
-    return result

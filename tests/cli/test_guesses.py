@@ -165,7 +165,7 @@ def test_messages_mention_only_options_and_pages_that_exist():
 
 
 def test_the_manual_is_found_below_the_prefix_of_the_installation(tmp_path, monkeypatch):
-    monkeypatch.setattr(manual, "_PACKAGE", str(tmp_path / "lib/python3.11/site-packages/polity_cli"))
+    monkeypatch.setattr(manual, "_PACKAGE", str(tmp_path / "lib/python3.15/site-packages/polity_cli"))
     assert manual.manual_page("guides/jobs.md") == "docs/guides/jobs.md in polity's source"
     page = tmp_path / "share/polity/docs/guides/jobs.md"
     page.parent.mkdir(parents=True)

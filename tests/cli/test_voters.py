@@ -1,7 +1,6 @@
 """`polity voters`: the table of voters, and usage errors of the subcommands."""
 
 import re
-import sys
 from pathlib import Path
 
 import pytest
@@ -68,7 +67,7 @@ def test_a_single_voter_lists_a_new_node_as_not_enrolled(cluster: ClusterFactory
     status = Path(f"/proc/{first.voter_pid}/status").read_text()
     # File-backed pages are left out, because their number depends on the page cache.
     private_kb = int(re.findall(r"^RssAnon:\s+(\d+) kB$", status, re.MULTILINE)[0])
-    limit_kb = 29_000 if sys.version_info < (3, 15) else 34_400  # the same agent needs 5 MB more on 3.15
+    limit_kb = 34_400
     assert private_kb < limit_kb, "`polity agent` stays small"
 
 

@@ -155,7 +155,7 @@ def problems(polity, role):
 def program(node, role, body):
     code = f"import os, signal, time\nfrom polity_cli import Polity\nrole = {role!r}\n{body}"
     return subprocess.Popen(
-        [sys.executable, "-u", "-Wignore:This process", "-c", code],  # Python 3.12 warns of a fork
+        [sys.executable, "-u", "-Wignore:This process", "-c", code],  # Python warns of a fork
         env=node.env,
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,

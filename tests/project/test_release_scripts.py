@@ -21,8 +21,6 @@ def run(tmp_path):
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
     programs["scripts/idle"] = '"$@"; [ "$0" != "$FAILS" ]'
     programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
-    programs["micromamba"] = 'echo "ran $1 ${8:-$6}"; mkdir -p "$4/bin" && cp .venv/bin/python "$4/bin"'
-    programs["scripts/test"] = f'echo "${{TEST_PYTHON:+ran with $TEST_PYTHON}}"; {RECORDS_CALL}'
     for name, text in programs.items():
         path = tmp_path / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -51,17 +49,6 @@ def test_a_release_runs_three_existing_vm_scenarios_and_builds_last(run):
     assert (code, commands[-1]) == (0, f"scripts/package dist/{__version__}")
     events = {command.split()[-1] for command in commands if "tests.real.machines" in command}
     assert len(events & catalogue.NAMES.keys()) == 3
-
-
-def test_the_python_step_runs_the_quick_tests_with_the_oldest_and_the_newest_python(run):
-    code, commands, _ = run("release", "python")
-    assert code == 0
-    for package, steps in ("python=3.11", commands[:8]), ("python", commands[8:]):
-        installed = steps[2].split()[0]
-        assert steps[:2] == [f"create {package}", "remove setuptools"]
-        assert steps[4:6] == [f"with {installed}", "scripts/test"]
-        assert steps[6:] == [f"with {installed}", "scripts/test -m slow tests/cli/test_voters.py"]
-    assert run("release", "python", FAILS="scripts/test")[0] == 1
 
 
 def test_a_release_runs_the_quick_tests_on_a_host_with_systemd(run):

@@ -1,7 +1,7 @@
 """The scripts install only what is needed, and nothing for --help. CI fails early."""
 
+import ast
 import os
-import re
 import shutil
 import subprocess
 import tomllib
@@ -9,6 +9,7 @@ import tomllib
 import pytest
 
 from tests.bench import packages
+from tests.support.needs import demand
 from tests.support.releases import ROOT
 
 SCRIPTS = sorted(f"scripts/{it.name}" for it in ROOT.glob("scripts/*") if it.is_file() and not it.suffix)
@@ -61,17 +62,28 @@ def test_setup_prefers_the_python_of_the_version_file_and_needs_no_link_to_it(cl
     stand_in(clone / "python3.99", f'case "$2" in *realpath*) echo {clone}/real; esac')
     stand_in(clone / "real", 'echo "$*" >>calls')
     run(clone, "scripts/setup", PIP_NO_INDEX="1")
-    assert "-m venv .venv" in (clone / "calls").read_text().splitlines()
+    assert "-m venv --clear .venv" in (clone / "calls").read_text().splitlines()
+
+
+@pytest.mark.parametrize("script", ["scripts/demo", "scripts/test"])
+def test_without_the_python_one_line_says_how_to_get_it(clone, script):
+    (clone / ".python-version").write_text("3.99\n")
+    done = run(clone, script)
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, "`uv python install 3.99`" in line) == (1, True)
+    assert not (clone / "installed").exists()
 
 
 def test_a_benchmark_installs_only_its_missing_packages(clone, monkeypatch):
     monkeypatch.setattr(packages, "ROOT", clone)
+    (clone / ".venv/bin").mkdir(parents=True)
+    stand_in(clone / ".venv/bin/python", "")
     packages.install_packages("elections")
     assert not (clone / "installed").exists()
     with pytest.raises(SystemExit):
         packages.install_packages("takeover")
     installed = (clone / "installed").read_text().partition("--no-install-recommends")[2]
-    assert [it for it in installed.split() if "python" not in it] == ["nftables", "keepalived"]
+    assert installed.split() == ["nftables", "keepalived"]
 
 
 @pytest.mark.parametrize(
@@ -98,7 +110,19 @@ def test_the_summary_lists_a_failed_test_whose_output_is_binary(clone):
     assert run(clone, ".ci/run").stdout.splitlines()[-3:-1] == ["FAILED it", "1 failed"]
 
 
-def test_the_workflow_tests_the_oldest_and_the_newest_python():
-    classifiers = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["classifiers"]
-    oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", " ".join(classifiers))
-    assert f'python: ["{oldest}", "{newest}"]' in (ROOT / ".github/workflows/tests.yml").read_text()
+def test_the_scripts_and_the_tools_use_the_required_python():
+    needed = (ROOT / ".python-version").read_text().strip()
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    assert project["project"]["requires-python"] == f">={needed}"
+    assert project["tool"]["mypy"]["python_version"] == needed
+    assert project["tool"]["ruff"]["target-version"] == f"py{needed.replace('.', '')}"
+
+
+@pytest.mark.parametrize("program", ["polity_cli/container/entrypoint.py", "docs/samples/polity-reboot"])
+def test_a_program_for_the_distribution_s_python_is_valid_on_3_11(program):
+    ast.parse((ROOT / program).read_text(), feature_version=(3, 11))
+    demand(None if (python := shutil.which("python3.11", path=os.defpath)) else "there is no Python 3.11")
+    # The parser above knows neither the older library, nor that annotations were evaluated at once.
+    done = subprocess.run([python, "-I", ROOT / program, "--help"], capture_output=True, text=True)
+    assert "usage:" in (done.stdout + done.stderr).lower()
+    assert "Traceback" not in done.stderr

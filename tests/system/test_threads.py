@@ -21,14 +21,3 @@ def test_a_hanging_call_cannot_be_cancelled_and_does_not_keep_the_process_from_e
         "assert not run_in_thread('hang', threading.Event().wait).cancel()"
     )
     subprocess.run([sys.executable, "-c", program], timeout=30, check=True)
-
-
-def test_the_interpreter_does_not_shut_down_before_a_new_thread_has_started():
-    program = (
-        "import atexit, threading\n"
-        "atexit.register(lambda: print(threading.active_count()))\n"
-        "from polity_cli.system import threads\n"
-        "threads._LONGEST_START_S = 20\n"
-        "threads.start_thread_atomically('hang', threading.Event().wait)"
-    )
-    assert subprocess.check_output([sys.executable, "-c", program], timeout=30) == b"2\n"

@@ -54,8 +54,6 @@ _DEFAULT_SYNTAX_HINT = 'write one setting per line: key = "text"'
 
 MAX_BYTES = 1024 * 1024
 """The size limit of a file with settings. It has room for ten thousand role tables."""
-MAX_DOTS = 500
-"""The limit on the dots in a line, because tomllib's time and memory grow with the square of a key's dots."""
 
 
 class ConfigFile(NamedTuple):
@@ -129,34 +127,28 @@ def _read_toml(path: str) -> dict[str, object]:
             f"the configuration {path} is empty: it may be a pipe that was read before",
             hint="save the configuration in a file",
         )
-    if any(line.count(".") > MAX_DOTS for line in text.split("\n")):
-        raise _nesting_error(path, f"a line has more than {MAX_DOTS} dots")
     try:
         document = tomllib.loads(text)
         repr(document)  # messages quote values, and the parser accepts a hexadecimal number of any length
         return document
     except tomllib.TOMLDecodeError as error:
-        match = re.search(r"at line (\d+)", str(error))
         lines = text.rstrip().split("\n")
         reason = str(error).replace("at end of document", f"at the end of line {len(lines)}")
         raise BadConfiguration(
             f"the configuration file {path} is not valid TOML: {reason}",
             hint="the same name appears twice: remove the duplicate"
             if "overwrite" in str(error) or "twice" in str(error)
-            else _syntax_hint(lines[int(match[1]) - 1] if match else lines[-1]),
+            else _syntax_hint(lines[min(error.lineno, len(lines)) - 1]),
         ) from None
     except RecursionError:
-        raise _nesting_error(path, "it has hundreds of open brackets") from None
+        raise BadConfiguration(
+            f"the configuration file {path} is nested too deeply: it has hundreds of open brackets or dots",
+            hint=_DEFAULT_SYNTAX_HINT,
+        ) from None
     except ValueError:  # Python refuses to convert thousands of digits
         raise BadConfiguration(
             f"the configuration file {path} contains a number that is too long", hint="shorten that number"
         ) from None
-
-
-def _nesting_error(path: str, cause: str) -> BadConfiguration:
-    return BadConfiguration(
-        f"the configuration file {path} is nested too deeply: {cause}", hint=_DEFAULT_SYNTAX_HINT
-    )
 
 
 def locate(path: str, key: str) -> str:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.core.config.file import MAX_BYTES, MAX_DOTS, read_config
+from polity_cli.core.config.file import MAX_BYTES, read_config
 from polity_cli.core.config.settings import load
 from polity_cli.errors import BadConfiguration
 
@@ -13,7 +13,6 @@ TOO_DEEP = {
     "quoted key": '"=" . ' * 50_000 + "a = 1",
     "header": "[" + "a." * 50_000 + "a]",
     "between strings": "a = " + '["]", ' * 5000,
-    "just above the limit": "a." * (MAX_DOTS + 1) + "a = 1",
 }
 
 

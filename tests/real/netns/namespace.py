@@ -10,7 +10,6 @@ This needs root, `ip` and `nft`; `obstacle` returns what is missing.
 """
 
 import contextlib
-import ctypes
 import os
 import shutil
 import subprocess
@@ -20,7 +19,6 @@ from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children, alive
 from polity_cli.errors import Unfit
 
-_CLONE_NEWNET = 0x40000000
 _LIMIT_S = 10.0
 
 # On Debian, `ip` and `nft` are in folders that only root's PATH has.
@@ -99,13 +97,13 @@ class Namespace:
         try:
             there = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
             try:
-                _enter(there)
+                os.setns(there, os.CLONE_NEWNET)
             finally:
                 os.close(there)
             try:
                 yield
             finally:
-                _enter(home)
+                os.setns(home, os.CLONE_NEWNET)
         finally:
             os.close(home)
 
@@ -113,11 +111,3 @@ class Namespace:
         if not alive(self._holder):
             raise Unfit("a network namespace cannot be made")
         return os.stat(self.path).st_ino != os.stat("/proc/self/ns/net").st_ino
-
-
-def _enter(namespace: int) -> None:
-    # Python 3.11 has no os.setns.
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.setns(namespace, _CLONE_NEWNET):
-        number = ctypes.get_errno()
-        raise OSError(number, f"setns: {os.strerror(number)}")

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 type Mask = Collection[int]
 
-# Python 3.12 warns that the child may inherit a lock from another thread. `fork` rules out taking such locks.
+# Python warns that the child may inherit a lock from another thread. `fork` rules out taking such locks.
 warnings.filterwarnings("ignore", "This process .* is multi-threaded", DeprecationWarning, __name__)
 
 

@@ -6,6 +6,7 @@ Each path registers separately. Any call may hang or raise Unfit.
 import re
 import subprocess
 from contextlib import suppress
+from functools import cached_property
 from typing import NamedTuple
 
 from polity_cli.errors import Unfit
@@ -65,14 +66,13 @@ class ScsiDisk:
     def __init__(self, name: str) -> None:
         self.name = name
         self.path = devices.path_of(name)
-        self._known_capabilities: str | None = None
 
     def paths(self) -> list[str]:
         """Return the paths that are in use. There is at least one."""
         return [self.path]
 
     def check_support(self) -> None:
-        if f"{_TYPE_NAME}: 0" in self._capabilities():
+        if f"{_TYPE_NAME}: 0" in self._capabilities:
             raise Unfit(
                 f'{self.path} does not support the reservation type "{_TYPE_NAME}"', hint=devices.OTHER_FENCES
             )
@@ -80,16 +80,14 @@ class ScsiDisk:
     @property
     def can_persist(self) -> bool:
         """Whether the disk can keep its keys through a loss of power."""
-        return "(PTPL_C): 1" in self._capabilities()
+        return "(PTPL_C): 1" in self._capabilities
 
+    @cached_property
     def _capabilities(self) -> str:
-        # No `cached_property`: in Python 3.11, a disk that hangs would hold its lock for all disks.
-        if self._known_capabilities is None:
-            try:
-                self._known_capabilities = self._send("--in", "--report-capabilities")
-            except Unsupported:
-                self._known_capabilities = ""
-        return self._known_capabilities
+        try:
+            return self._send("--in", "--report-capabilities")
+        except Unsupported:
+            return ""
 
     def keys(self) -> set[int]:
         output = self._send("--in", "--read-keys")
