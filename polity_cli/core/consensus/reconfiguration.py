@@ -18,8 +18,8 @@
              (`carry_over.py`), unless the role is settled (`inventory.py`); forgotten roles too
     SURVEY   if commands may still run on leases (`roles/run/handover.py`): collects the running leases from a
              quorum of the old voters (`lease_list.py`)
-    LEASE    records those leases with both quorums. If too few voters answer in time, in SURVEY or here,
-             it records for all roles the longest time that LIST has found
+    LEASE    records those leases with both quorums, page by page. If too few voters answer in time, in SURVEY
+             or here, it records for all roles the longest time that LIST has found, but only if that is short
     YIELD    another node is changing the membership: backs off for a random time, then PREPAREs
              (or LISTs again, for the sake of an old horizon: `horizon.py`)
     DONE     has an outcome
@@ -47,7 +47,8 @@ Why two quorums can never decide independently of each other:
 
 Why the new voters know every lease: a quorum of the old voters has saved each lease of the old epoch, and one
 of them answers in SURVEY, after it has entered the joint epoch. A lease of the joint epoch needs both quorums
-anyway. A voter measures a transferred lease from the time it arrives, so the lease can only become longer.
+anyway. Each page has an attempt ID of its own, so a reply counts only for leases that the voter has saved.
+A voter measures a transferred lease from the time it arrives, so the lease can only become longer.
 
 Any node can run all these phases, several nodes can run them at once, and each node may crash at any step:
 the membership register shows the next node what to complete. Elections continue meanwhile.
@@ -57,6 +58,7 @@ from collections.abc import Collection
 
 from polity_cli.core.consensus import carry_over, inventory, lease_list, next_record
 from polity_cli.core.consensus import messages as m
+from polity_cli.core.consensus.lease_list import LeasePage
 from polity_cli.core.consensus.machine import Codec, Randomness, Step
 from polity_cli.core.consensus.reconfiguration_state import Reconfiguration
 from polity_cli.core.consensus.reconfiguration_state import ReconfigurationPhase as Phase
@@ -166,7 +168,7 @@ def _dispatch(
         case m.Lease() if is_listed and change.phase is Phase.LEASE:
             change = change.with_done(reply.voter)
             is_known = change.voter_list.is_quorum(change.asking.done_by)
-            return next_record.prepare(change, now_s, rng, codec) if is_known else Step(change)
+            return _after_lease_page(change, now_s, rng, codec) if is_known else Step(change)
     return Step(change)
 
 
@@ -195,16 +197,21 @@ def wake(
     if change.phase is Phase.CARRY:
         step = carry_over.wake(change.with_asking(asks=asks + 1), now_s, rng)
         return _after_carry(step, now_s, rng, codec)
+    if change.phase is Phase.SURVEY and asks >= LIST_ASKS and (leases := _surveyed(change)) is not None:
+        return _pass_on(change, leases, now_s, rng, codec)
     if asks >= LIST_ASKS and change.voter_list.is_quorum(change.alive):
         # Busy hooks or a lossy network may still manage the smaller messages.
         if change.phase is Phase.LIST and change.message_bytes:
             return _list(change._replace(message_bytes=0), now_s, rng, codec)
-        if change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases):
+        lists_leases = change.phase is Phase.SURVEY or (change.phase is Phase.LEASE and change.roles.leases)
+        if lists_leases and _may_share_one_lease(change):
             return _start_lease_phase(change, Phase.LEASE, now_s, rng, codec)
     if change.phase is Phase.ENTER and asks >= ENTER_ASKS and change.successor.is_quorum(done_by):
         return _after_entering(change, now_s, rng, codec)
     if change.phase in (Phase.PREPARE, Phase.LEARN, Phase.ACCEPT) and asks >= ASKS:
         return back_off(change, now_s, rng)
+    if change.phase is Phase.LEASE:
+        change = _with_fitting_page(change, rng)
     change = change.with_asking(asks=asks + 1)
     # Wait longer each time, because more requests only make slow voters slower. Do not wait longer for the
     # last voters to enter a record: they are probably dead.
@@ -299,7 +306,8 @@ def _carry_next(change: Reconfiguration, now_s: float, rng: Randomness, codec: C
         return _stop_early_pass(change, now_s, rng, codec)
     if not change.roles.waiting and not change.carries and not change.roles.apart:
         if change.roles.leased_s:
-            phase = Phase.SURVEY if change.message_bytes else Phase.LEASE
+            needs_list = change.message_bytes or not _may_share_one_lease(change)
+            phase = Phase.SURVEY if needs_list else Phase.LEASE
             return _start_lease_phase(change, phase, now_s, rng, codec)
         return next_record.prepare(change, now_s, rng, codec)
     if change.phase is not Phase.CARRY:
@@ -322,21 +330,74 @@ def _after_carry(step: Next, now_s: float, rng: Randomness, codec: Codec) -> Nex
 # Passing the leases to the new voters.
 
 
+def _may_share_one_lease(change: Reconfiguration) -> bool:
+    """Return whether all roles may wait for the longest lease. If not, it is better to delay the change."""
+    return change.roles.leased_s <= lease_list.SHORT_S
+
+
 def _start_lease_phase(
     change: Reconfiguration, phase: Phase, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
     """Start SURVEY or LEASE, and discard the leases found so far, because they may be incomplete."""
-    return enter(change.with_roles(leases=()).with_asking(attempt=rng.id()), phase, now_s, codec)
+    change = change.with_roles(lease_lists=(), leases=(), recorded_leases=frozenset(), lease_page=LeasePage())
+    return enter(change.with_asking(attempt=rng.id()), phase, now_s, codec)
 
 
 def _on_leases(
     change: Reconfiguration, answer: m.LeaseList, now_s: float, rng: Randomness, codec: Codec
 ) -> Next:
-    leases = lease_list.latest((*change.roles.leases, *answer.leases))
-    change = change.with_roles(leases=leases).with_done(answer.voter)
+    change = change.with_roles(lease_lists=(*change.roles.lease_lists, answer)).with_done(answer.voter)
+    leases = _surveyed(change)
+    # A long shared lease may only show that a reply came through Serf. Ask a few times for better lists.
+    if leases is None or lease_list.shared_s(leases) > lease_list.SHORT_S:
+        return Step(change)
+    return _pass_on(change, leases, now_s, rng, codec)
+
+
+def _surveyed(change: Reconfiguration) -> tuple[m.RunningLease, ...] | None:
+    """Return the leases of a quorum of the old voters, or None if too few have answered.
+
+    Any quorum covers all leases, so this takes the lists with the shortest shared leases.
+    """
     old = change.voter_list.current
     if old.count(change.asking.done_by) < old.q:
-        return Step(change)
+        return None
+    chosen: dict[bytes, m.LeaseList] = {}
+    for answer in sorted(change.roles.lease_lists, key=lambda answer: lease_list.shared_s(answer.leases)):
+        if len(chosen) < old.q and old.count([answer.voter]):
+            chosen.setdefault(answer.voter, answer)
+    return lease_list.latest(lease for answer in chosen.values() for lease in answer.leases)
+
+
+def _pass_on(
+    change: Reconfiguration, leases: tuple[m.RunningLease, ...], now_s: float, rng: Randomness, codec: Codec
+) -> Next:
+    """Start to record the leases that SURVEY has found, if there are any."""
     if not leases:
         return next_record.prepare(change, now_s, rng, codec)
-    return enter(change.with_asking(attempt=rng.id()), Phase.LEASE, now_s, codec)
+    return _send_lease_page(change.with_roles(lease_lists=(), leases=leases), now_s, rng, codec)
+
+
+def _after_lease_page(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    page = change.roles.lease_page
+    if page.is_last:
+        return next_record.prepare(change, now_s, rng, codec)
+    recorded = change.roles.recorded_leases.union(page.sent)
+    return _send_lease_page(change.with_roles(recorded_leases=recorded), now_s, rng, codec)
+
+
+def _send_lease_page(change: Reconfiguration, now_s: float, rng: Randomness, codec: Codec) -> Next:
+    change = change.with_roles(lease_page=_next_lease_page(change)).with_asking(attempt=rng.id())
+    return enter(change, Phase.LEASE, now_s, codec)
+
+
+def _with_fitting_page(change: Reconfiguration, rng: Randomness) -> Reconfiguration:
+    """Replace the page in flight if the size limit has changed. Replies to the old page no longer count."""
+    page = _next_lease_page(change)
+    if page == change.roles.lease_page:
+        return change
+    return change.with_roles(lease_page=page).with_asking(attempt=rng.id(), done_by=frozenset())
+
+
+def _next_lease_page(change: Reconfiguration) -> LeasePage:
+    return lease_list.next_page(change.roles.leases, change.roles.recorded_leases, change.message_bytes)

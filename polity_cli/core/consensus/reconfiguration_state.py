@@ -7,6 +7,7 @@ from polity_cli.core.consensus import epochs, horizon
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import ZERO, Ballot
 from polity_cli.core.consensus.inventory import Waiting
+from polity_cli.core.consensus.lease_list import LeasePage
 from polity_cli.core.consensus.machine import Progress
 from polity_cli.core.consensus.operation import RetryTiming
 from polity_cli.core.consensus.tenure import Tenure
@@ -135,7 +136,9 @@ class Roles(NamedTuple):
     - `is_ahead` marks the early pass, which carries roles over before the joint record is proposed.
     - `lists` are the voters' replies for the page that starts after the name `after`.
     - `leased_s` is the longest time for which commands may still run on leases that these voters know of.
-    - `leases` are those leases (`lease_list.py`); empty if the change passes on only `leased_s`.
+    - `lease_lists` are the voters' lists of those leases (`lease_list.py`).
+    - `leases` are what a quorum has listed; empty if the change passes on only `leased_s`. Both quorums have
+      the `recorded_leases`, and `lease_page` is in flight.
     - Of the unsettled roles, `waiting` are next, `carries` are in flight, `apart` will be carried over later
       and one by one, and `carried` are done. `forgotten` are the tombstones among `carried`.
     - `paused_until_s` is the earliest start of the next batch.
@@ -145,7 +148,10 @@ class Roles(NamedTuple):
     after: str = ""
     lists: tuple[tuple[bytes, m.RoleList | m.BallotList], ...] = ()
     leased_s: int = 0
+    lease_lists: tuple[m.LeaseList, ...] = ()
     leases: tuple[m.RunningLease, ...] = ()
+    recorded_leases: frozenset[m.RunningLease] = frozenset()
+    lease_page: LeasePage = LeasePage()
     waiting: Waiting = ()
     carries: tuple[RoleCopyBatch, ...] = ()
     apart: Waiting = ()

@@ -1,6 +1,6 @@
 """Builds the messages for each phase of a membership change, and moves between the phases."""
 
-from polity_cli.core.consensus import carry_over, epochs, horizon, lease_list
+from polity_cli.core.consensus import carry_over, epochs, horizon
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.machine import Codec, Randomness, Step
 from polity_cli.core.consensus.reconfiguration_state import (
@@ -48,7 +48,7 @@ def messages(change: Reconfiguration, codec: Codec) -> tuple[m.Query, ...]:
         case Phase.SURVEY:
             return (m.ListLeases(*head),)
         case Phase.LEASE if change.roles.leases:
-            return (m.RenewMany(*head, lease_list.fitting(change.roles.leases, change.message_bytes)),)
+            return (m.RenewMany(*head, change.roles.lease_page.sent),)
         case Phase.LEASE:
             return (m.Renew(*head, VOTER_LIST, change.node, 0, change.roles.leased_s),)
     raise AssertionError(f"nothing is asked while {change.phase.value}")

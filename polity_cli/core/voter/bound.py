@@ -10,8 +10,8 @@ and separated from the real lease of VOTER_LIST when it is read. Ledgers contain
 encoding must not change.
 
 The bound's term is lower than that of any real lease, so the lease from a voter change replaces it and cannot
-be hidden by it. This may shorten the bound, which is safe: the change's message covers all commands from
-earlier epochs (`consensus/lease_list.py`), and agents accept no heartbeats in a joint epoch.
+be hidden by it. This may shorten the bound, which is safe: the same message covers all noted leases of
+earlier epochs (`next_page` in `consensus/lease_list.py`), and agents accept no heartbeats in a joint epoch.
 
 VOTER_LIST is the name of the voter list's register. A lease with that name applies to all roles.
 """

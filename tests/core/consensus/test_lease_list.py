@@ -31,6 +31,21 @@ def test_a_list_that_fits_into_a_message_of_serf_covers_every_lease(leases):
         assert is_named or is_bounded or is_superseded or is_place(lease.role)
 
 
+@pytest.mark.slow
+@given(lists, st.sampled_from((0, codec.QUERY_BYTES)))
+def test_pages_fit_into_a_query_of_serf_and_name_every_long_lease(leases, message_bytes):
+    leases = lease_list.latest(it._replace(term=0) if it.role == VOTER_LIST else it for it in leases)
+    sent, is_last = [], False
+    while not is_last:
+        page, is_last = lease_list.next_page(leases, sent, message_bytes)
+        codec.encode(m.RenewMany(ID, ID, EPOCH, page), most=codec.QUERY_BYTES)
+        assert is_last or not lease_list.shared_s(page)
+        sent += page
+    shared_s = lease_list.shared_s(sent)
+    assert shared_s <= max(lease_list.SHORT_S, lease_list.shared_s(leases))
+    assert all(it in sent or it.left_ms <= 1000 * shared_s or is_place(it.role) for it in leases)
+
+
 def test_queue_entries_neither_displace_leases_nor_delay_failover():
     lease = m.RunningLease("web", "n1", 1, 3000)
     places = [m.RunningLease(f"{PLACE}{number}", "n1", 2, 30_000) for number in range(30)]

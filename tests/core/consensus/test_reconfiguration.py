@@ -73,16 +73,16 @@ def leases_of(cluster: Cluster, record: VoterList, role: str = ROLE) -> list[m.L
     [(("n1", "n6"), False), (("n1", "n2", "n3"), True), (("n6", "n7", "n8"), True)],
     ids=["a minority", "most old voters", "most new voters"],
 )
-def test_voters_that_stay_silent_cause_one_lease_bound_to_cover_all_roles(silent, needs_bound) -> None:
+def test_voters_that_stay_silent_cause_one_short_lease_to_cover_all_roles(silent, needs_bound) -> None:
     def ignore(parcel, chance):
         is_new = isinstance(codec.decode_message(parcel.data), m.ListLeases | m.RenewMany)
         return () if is_new and parcel.target in silent else (parcel,)
 
     cluster, record = bootstrapped(5, 9)
-    renew(cluster, record, ROLE, 3600)
+    renew(cluster, record, ROLE, 60)
     cluster.faults = (Only(Way.ASK, ignore),)
     told = leases_of(cluster, alter(cluster, record, voter_set(6, 7, 8, 9)).voter_list)
-    assert max(lease.older_s if needs_bound else lease.left_s for lease in told) > 3590
+    assert max(lease.older_s if needs_bound else lease.left_s for lease in told) > 50
     assert any(lease.older_s for lease in told) == needs_bound
 
 

@@ -9,6 +9,7 @@ from polity_cli.core.consensus.reconfiguration import ASKS, ENTER_ASKS, LIST_ASK
 from polity_cli.core.consensus.reconfiguration_state import ReconfigurationPhase as Phase
 from polity_cli.core.consensus.reconfiguration_state import ReconfigurationVerdict as Verdict
 from polity_cli.core.consensus.tenure import VACANT, VOTER_LIST
+from polity_cli.core.wire import codec
 from tests.core.consensus.coordinators import DIRECT_BYTES, Coordinator
 from tests.proofs.simulator.cluster import Cluster, voter_set
 from tests.proofs.simulator.voter_lists import MAJORITY, POLITY, voter_id
@@ -175,6 +176,33 @@ def test_only_live_voters_that_stay_silent_are_asked_role_by_role(cluster, phase
     coordinator = at(cluster, phase, 2, retry=True)
     coordinator.wake(asks, alive)
     assert isinstance(coordinator.sent[0], simpler) is (alive is None)
+
+
+@pytest.mark.parametrize(("phase", "kind"), [(Phase.SURVEY, m.ListLeases), (Phase.LEASE, m.RenewMany)])
+@pytest.mark.parametrize("message_bytes", [0, DIRECT_BYTES])
+def test_a_change_waits_for_silent_voters_rather_than_share_a_long_lease(cluster, phase, kind, message_bytes):
+    send(cluster, m.Renew(*HEAD, "job", "n1", 1, 61), 1, 2, 3)
+    coordinator = at(cluster, phase, 2, message_bytes=message_bytes)
+    coordinator.wake(3 * LIST_ASKS)
+    assert isinstance(coordinator.sent[0], kind)
+    coordinator.run_until(Phase.DONE, 3)
+    assert cluster.ledger("n4").lease("job") == m.Leased("n1", 1, 61, 0)
+
+
+def test_a_page_that_no_longer_fits_is_split_and_its_replies_do_not_count(cluster):
+    roles = [letter * 100 for letter in "abcdefghij"]
+    for role in roles:
+        send(cluster, m.Renew(*HEAD, role, "n1", 1, 3600), 1, 2, 3)
+    coordinator = at(cluster, Phase.LEASE, 2, message_bytes=DIRECT_BYTES)
+    coordinator.hear(1, 2, 4)
+    (late,) = coordinator.replies(5)
+    coordinator.change = coordinator.change._replace(message_bytes=codec.QUERY_BYTES)
+    coordinator.wake()
+    assert len(codec.encode(coordinator.sent[0])) <= codec.QUERY_BYTES
+    coordinator.receive(5, late)
+    assert not coordinator.change.answered
+    coordinator.run_until(Phase.DONE, 3)
+    assert {cluster.ledger("n6").lease(role) for role in roles} == {m.Leased("n1", 1, 3600, 0)}
 
 
 def test_without_batches_a_role_and_its_lease_still_reach_the_new_voters(cluster):

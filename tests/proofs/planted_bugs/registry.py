@@ -58,6 +58,7 @@ def all_bugs() -> dict[str, Bug]:
         "group_start",
         "take_over",
         "leased_elections",
+        "lease_pages",
         "new_address",
         "log_copies",
         "outside_work",
