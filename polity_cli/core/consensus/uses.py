@@ -87,13 +87,18 @@ def _toggle_count(record: Tenure) -> int:
 
 def uses_in(tenures: Mapping[str, Tenure]) -> dict[str, RoleUse]:
     """Return the uses of the roles in a list of registers. Records of a later version are left out."""
-    by_stem = {}
-    for name, record in tenures.items():
-        if name.startswith(PREFIX) and is_in_force(record):
-            stem, kind, seats, zone, line = [*name.split(" ", 4), "", "", "", ""][:5]
-            if kind == Kind.ELECTION and seats.isdecimal() and zone.isdecimal():
-                by_stem[f"{stem} "] = RoleUse(Kind.ELECTION, int(seats), lease_s=int(zone))
-            elif kind in tuple(Kind) and seats.isdecimal():
-                by_stem[f"{stem} "] = RoleUse(Kind(kind), int(seats), line, "" if zone == _NO_ZONE else zone)
+    records = (name for name, record in tenures.items() if name.startswith(PREFIX) and is_in_force(record))
+    by_stem = {stem_in(name): use for name in records if (use := _use_in_name(name))}
     roles = (role for role in tenures if by_stem and not role.startswith(PREFIX))
     return {role: use for role in roles if (use := by_stem.get(stem_of(role)))}
+
+
+def _use_in_name(name: str) -> RoleUse | None:
+    """Return the use that a record's name describes. This is the inverse of `RoleUse.name`."""
+    match name.split(" ", 4)[1:]:
+        case [Kind.ELECTION, seats, lease_s, *_] if seats.isdecimal() and lease_s.isdecimal():
+            return RoleUse(Kind.ELECTION, int(seats), lease_s=int(lease_s))
+        case [kind, seats, *schedule] if kind in Kind and seats.isdecimal():
+            zone, line = [*schedule, "", ""][:2]
+            return RoleUse(Kind(kind), int(seats), line, "" if zone == _NO_ZONE else zone)
+    return None
