@@ -11,6 +11,7 @@ from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.core.operations.drains import check_unreserved, drained, seems_drained
+from polity_cli.core.operations.holder_kinds import belongs_to_runs, may_be_elected
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.library_errors import library_errors
 from polity_cli.core.operations.seats import Seat, Seating, all_held, seat_name
@@ -22,7 +23,7 @@ from polity_cli.roles.run.holder import UNCONFIRMED
 from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
 from polity_cli.roles.run.slots.runs import slot_paused_error
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
-from polity_cli.roles.run.use import belongs_to_runs, record_use, recorded_as_election, use_of
+from polity_cli.roles.run.use import record_use, recorded_as_election, use_of
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
 from polity_cli.system.stop import Stop
@@ -174,7 +175,7 @@ class FakeRun:
             if self._may_take(seat) and not any(
                 run._may_take(seat) for run in blocks.waiting[: blocks.waiting.index(self)]
             ):
-                is_elected = seat.tenure.may_be_elected and not belongs_to_runs(recorded, seat.tenure)
+                is_elected = may_be_elected(seat.tenure) and not belongs_to_runs(recorded, seat.tenure)
                 if is_elected and spec.would_end_election:
                     raise elected_here_error(seat.role, seat.tenure)
                 blocks.waiting.remove(self)

@@ -16,7 +16,7 @@ from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.operation import RetryTiming
 from polity_cli.core.consensus.places import Place, RoleQueue, UnfitNote
-from polity_cli.core.consensus.tenure import LEASED, VACANT
+from polity_cli.core.consensus.tenure import VACANT, kind_of_claim
 from polity_cli.core.consensus.uses import next_slot
 from polity_cli.core.consensus.voter_list import Enrolled
 from polity_cli.core.transport.questions import Body
@@ -88,7 +88,7 @@ class _FakeLeases(Leases):
         for lease in _running_leases(self._blocks):
             if lease.role == role:
                 return [_lease(lease.node, lease.term, _LEASE_S)]
-        last_term = max((entry.term for entry in log if entry.claim.startswith(LEASED)), default=0)
+        last_term = max((entry.term for entry in log if kind_of_claim(entry.claim).expires), default=0)
         return [_lease(None, last_term, 0)]
 
     def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:

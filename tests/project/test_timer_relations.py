@@ -12,6 +12,7 @@ MODULES = (
     "core.operations.group_start",
     "core.config.duration",
     "core.election.absences",
+    "core.election.attempt",
     "core.election.take_over",
     "core.membership.bootstrapper",
     "core.membership.bootstrap",

@@ -166,7 +166,7 @@ def _read_seats(
             return read_seats(session, role, names, invocation.deadline)
 
     seating = invocation.with_retries(ask)
-    tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.is_leased)
+    tenure = max((seat.tenure for seat in seating.seats), key=lambda tenure: tenure.kind.expires)
     notes = [holder_note(session, seat.role, seat.tenure) for seat in seating.held]
     return seating, session.members(), _waiting(session, role, tenure, Deadline(_MAX_QUEUE_S)), notes
 
@@ -240,7 +240,7 @@ def _waiting(session: Session, role: str, tenure: Tenure, deadline: Deadline) ->
     An elected role rarely has standbys, so other voters are asked only if a run holds the role.
     """
     with suppress(PolityError):  # the holder is known, and that is the answer
-        if not (tenure.is_leased or tenure.forbids_take_over or has_voting_ledger(session, deadline)):
+        if not (tenure.kind.needs_process or has_voting_ledger(session, deadline)):
             return None
         name = session.name_of(role, deadline=deadline)
         view = read_queue_view(session, name, deadline)

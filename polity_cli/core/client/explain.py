@@ -52,7 +52,7 @@ def error_of(
             assert tenure.holder is not None
             gone = gone_word(tenure, members)
             hint = f"only one node can hold a role; `polity log {shell_word(role)}` shows its history"
-            if tenure.has_survivors or (gone and tenure.forbids_take_over):
+            if tenure.has_survivors or (gone and tenure.kind.forbids_take_over):
                 hint = manual_release_hint(role, tenure)
             elif gone:
                 recall = recall_command(role, tenure)
@@ -157,7 +157,7 @@ def recall_command(role: str, tenure: Tenure) -> str:
 
 
 def manual_release_hint(role: str, tenure: Tenure) -> str:
-    """Return the hint for a lock that `forbids_take_over`, and whose holder no longer renews it."""
+    """Return the hint for a lock that forbids a take-over, and whose holder no longer renews it."""
     why = "runs as another user"
     future = (
         ". To fail over in future, and accept the risk of two copies, add --take-over to every command for "

@@ -32,15 +32,14 @@ from polity_cli.core.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.core.consensus.rollback import NO_CHECK, RollbackDetector
 from polity_cli.core.consensus.slot import NO_SLOT, check_slot
 from polity_cli.core.consensus.tenure import (
-    LEASED,
     MAX_NODE_BYTES,
-    NO_TAKE_OVER,
-    PINNED,
+    HolderKind,
     Tenure,
     check_name,
     check_visible,
     exited_claim,
     forgetting_claim,
+    kind_of_claim,
     leased_claim,
     marked_claim,
     usable_reason,
@@ -553,7 +552,7 @@ class Session:
         claim = self.voters.rng.id()
         if leased:
             return leased_claim(claim)
-        return self._claim(False) if claim.startswith((LEASED, *NO_TAKE_OVER, PINNED)) else claim
+        return claim if kind_of_claim(claim) is HolderKind.UNMARKED else self._claim(False)
 
     def _node_named(self, name: str) -> str:
         """Return Serf's spelling of a node name, which may have been typed in another form or case."""
@@ -596,7 +595,8 @@ class Session:
             self.names.check_new(role, deadline)
         outcome = self._run_exactly(order, deadline, quorum_func, probe)
         is_win = outcome.verdict in (Verdict.WON, Verdict.HELD, Verdict.TRANSFERRED)
-        if is_win and outcome.tenure and outcome.tenure.holder == self.node and not outcome.tenure.is_leased:
+        tenure = outcome.tenure
+        if is_win and tenure and tenure.holder == self.node and not tenure.kind.expires:
             self._network.report_win()  # for `--take-over`, which never takes a leased role
         return outcome
 

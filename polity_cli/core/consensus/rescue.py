@@ -181,7 +181,7 @@ def rescue(
     }
     decided = {}
     for role, register in sorted(roles.items()):
-        is_leased = is_group and newest(register)[0].is_leased and not is_lock(role)
+        is_leased = is_group and newest(register)[0].kind.expires and not is_lock(role)
         decided[role] = _decided(
             role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
         )

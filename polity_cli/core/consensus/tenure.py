@@ -9,6 +9,7 @@ A transfer skips a term: it fills a vacancy that never exists, like a recall and
 Forgetting a role also skips a term, as if the role had been filled and emptied.
 """
 
+from enum import Enum, auto
 from typing import NamedTuple
 
 from polity_cli.core.consensus.ballot import ID_BYTES
@@ -37,7 +38,6 @@ SURVIVORS = b"\xa7kil"
 """The claim prefix of a lock that a node keeps because processes of a killed run remain."""
 MANUAL = b"\xa7man"
 """The claim prefix of a lock with --no-take-over."""
-NO_TAKE_OVER = OTHER_USER, SURVIVORS, MANUAL
 PINNED = b"\xa7pin"
 """The claim prefix of a work lock that pins the service to its node (`roles/run/pins.py`)."""
 PINNED_IN_PAUSE = (PINNED + b"p", PINNED + b"P")
@@ -50,6 +50,61 @@ _OLD_TERM_BYTES = 4
 """The claim of a holder that a rescue has carried over ends with this many bytes of its original term."""
 PAUSED = "(paused)"
 """The holder of a paused role."""
+
+
+class HolderKind(Enum):
+    """What holds a role, as far as the mark in its claim shows.
+
+    Decide by kind with these properties, or with a `match` that lists every kind and returns from each case.
+    mypy then finds every decision that a new kind needs.
+    """
+
+    NONE = auto()
+    """No node holds the role: it is vacant or paused."""
+    LEASED = auto()
+    NO_TAKE_OVER = auto()
+    PINNED = auto()
+    GRANTED = auto()
+    UNMARKED = auto()
+    """Any other holder, such as an elected node. `operations/holder_kinds.py` tells them apart."""
+
+    @property
+    def needs_process(self) -> bool:
+        """True if the role is held for a process, which releases it when it ends."""
+        match self:
+            case HolderKind.LEASED | HolderKind.NO_TAKE_OVER:
+                return True
+            case HolderKind.NONE | HolderKind.PINNED | HolderKind.GRANTED | HolderKind.UNMARKED:
+                return False
+
+    @property
+    def expires(self) -> bool:
+        """True if another node may take the role over once the holder's lease has expired."""
+        match self:
+            case HolderKind.LEASED:
+                return True
+            case HolderKind.NO_TAKE_OVER:  # its command may outlive its lease
+                return False
+            case HolderKind.NONE | HolderKind.PINNED | HolderKind.GRANTED | HolderKind.UNMARKED:
+                return False
+
+    @property
+    def forbids_take_over(self) -> bool:
+        """True for a lock that only its own node or an operator may release, whatever its lease says."""
+        return self.needs_process and not self.expires
+
+
+_KINDS_BY_MARK = {
+    LEASED: HolderKind.LEASED,
+    **dict.fromkeys((OTHER_USER, SURVIVORS, MANUAL), HolderKind.NO_TAKE_OVER),
+    PINNED: HolderKind.PINNED,
+    GRANTED: HolderKind.GRANTED,
+}
+
+
+def kind_of_claim(claim: bytes) -> HolderKind:
+    """Return the kind of the holder that has this claim. All marks have the same length."""
+    return _KINDS_BY_MARK.get(claim[: len(LEASED)], HolderKind.UNMARKED)
 
 
 class Tenure(NamedTuple):
@@ -76,6 +131,10 @@ class Tenure(NamedTuple):
     released: bool = False
 
     @property
+    def kind(self) -> HolderKind:
+        return HolderKind.NONE if self.holder in (None, PAUSED) else kind_of_claim(self.claim)
+
+    @property
     def is_vacant(self) -> bool:
         return self.holder is None
 
@@ -94,24 +153,14 @@ class Tenure(NamedTuple):
         return self.holder is None and self.claim.startswith(FORGOTTEN)
 
     @property
-    def is_leased(self) -> bool:
-        """True if another node may take the role over once the holder's lease has expired."""
-        return self.holder is not None and self.claim.startswith(LEASED)
-
-    @property
-    def forbids_take_over(self) -> bool:
-        """True for a lock that only its own node or an operator may release, whatever its lease says."""
-        return self.holder is not None and self.claim.startswith(NO_TAKE_OVER)
-
-    @property
     def has_survivors(self) -> bool:
-        """True for such a lock if its run was killed."""
+        """True for a lock that forbids a take-over because its run was killed."""
         return self.holder is not None and self.claim.startswith(SURVIVORS)
 
     @property
     def is_pinned(self) -> bool:
         """True for the work lock of a pinned service, and for a role's request for a disk pin."""
-        return self.holder is not None and self.claim.startswith(PINNED)
+        return self.kind is HolderKind.PINNED
 
     @property
     def ends_pin(self) -> bool:
@@ -128,12 +177,9 @@ class Tenure(NamedTuple):
         return self.claim[len(EXITED)] if self.holder is None and self.claim.startswith(EXITED) else None
 
     @property
-    def is_of_a_run(self) -> bool:
-        """Like `is_leased`, but also recognises a stored tenure of `polity run` that has no mark.
-
-        A process that has used a slot cannot have been started with --keep.
-        """
-        return self.is_leased or (self.holder is not None and self.slot != self.after_slot)
+    def has_used_slot(self) -> bool:
+        """True if the holder has used a slot, which a run does just before it starts its command."""
+        return self.holder is not None and self.slot != self.after_slot
 
     @property
     def is_transferred(self) -> bool:
@@ -141,16 +187,11 @@ class Tenure(NamedTuple):
         return self.holder is not None and self.claim_before == self.claim and not self.is_rescued
 
     @property
-    def may_be_elected(self) -> bool:
-        """True for a node's tenure, unless it has a mark or was transferred from a marked run."""
-        is_from_run = self.is_transferred and self.after[ID_BYTES:].startswith((LEASED, *NO_TAKE_OVER))
-        is_marked = self.claim.startswith((LEASED, *NO_TAKE_OVER, PINNED, GRANTED))
-        return not (self.is_vacant or self.is_paused or is_marked or is_from_run)
-
-    @property
     def is_leaderless(self) -> bool:
         """True for the vacancy of an elected role. Unlike that of a lock or a job, it may be a problem."""
-        was_run = self.slot or self.released or self.after.startswith(LEASED) or self.exit_code is not None
+        was_run = (
+            self.slot or self.released or kind_of_claim(self.after).expires or self.exit_code is not None
+        )
         return self.is_vacant and not (was_run or self.is_unused)
 
     @property

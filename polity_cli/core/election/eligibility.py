@@ -85,7 +85,7 @@ def check_no_own_run(
     held = outcome.tenure
     if not request.checks_eligibility or outcome.verdict is not Verdict.HELD or held is None:
         return
-    if not (held.is_leased or held.forbids_take_over):
+    if not held.kind.needs_process:
         return
     role = session.name_of(split_seat(request.role)[0], deadline=deadline)
     if not uses.is_service(session, role, deadline):

@@ -16,10 +16,12 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.election import leases
 from polity_cli.core.election.absences import PRESENT
+from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.request import ElectionRequest
-from polity_cli.core.election.take_over import OBSERVE_EVERY_S, Incumbent, TakeOver, TermEnded, turn_s
+from polity_cli.core.election.take_over import TakeOver, turn_s
 from polity_cli.core.operations import own_voter, uses
+from polity_cli.core.operations.holder_kinds import is_term_of_run, must_keep_asking
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum
 from polity_cli.hints import WAIT_LONGER
@@ -39,9 +41,9 @@ class LeasedElection(TakeOver):
 
     def may_replace(self, seat: str, tenure: Tenure) -> bool:
         """Return False if the local ledger shows the holder's lease, which saves most losers a query."""
-        if not leases.seems_leased(self._session, seat, tenure):
+        if not leases.seems_leased(self.session, seat, tenure):
             return True
-        self._living.add(str(tenure.holder))
+        self.living.add(str(tenure.holder))
         return False
 
     def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
@@ -49,65 +51,58 @@ class LeasedElection(TakeOver):
         old = lost.tenure
         if lost.verdict is not Verdict.LOST or old is None or old.is_paused:
             return lost
-        target = self._incumbent(request.role, old, deadline)
-        if self.may_replace(target.name, old):
-            if leases.read_lease(self._session, target.name, deadline).left_s:
-                self._living.add(target.holder)
-            elif not self._is_elected(target, deadline):
+        session = self.session
+        attempt = TakeOverAttempt(session, request, old, deadline, self.out_of_time(old))
+        if self.may_replace(attempt.seat, old):
+            if leases.read_lease(session, attempt.seat, deadline).left_s:
+                self.living.add(attempt.holder)
+            elif not must_keep_asking(session, self._role, attempt.seat, old, deadline):
                 return super().replace(request, lost, deadline)
-            elif self._has_lapsed(target, deadline):
-                return self._replace_in_turn(request, lost, target, deadline)
+            elif self._has_lapsed(attempt):
+                return self._replace_in_turn(request.role, lost, attempt)
         return lost._replace(refusal=_STILL_ASKS)
 
-    def _is_elected(self, target: Incumbent, deadline: Deadline) -> bool:
-        """Return whether the holder has to keep asking. A kept or halted lock does not."""
-        session = self._session
-        if not uses.is_election(session, session.name_of(self._role, deadline=deadline), deadline):
-            return False
-        return not leases.is_term_of_run(session, target.name, target.tenure, deadline)
-
-    def _has_lapsed(self, target: Incumbent, deadline: Deadline) -> bool:
-        if leases.has_lapsed(self._session, target.name, target.tenure, self._use.lease_s, time(), deadline):
+    def _has_lapsed(self, attempt: TakeOverAttempt) -> bool:
+        lease_s = self._use.lease_s
+        if leases.has_lapsed(self.session, attempt.seat, attempt.old, lease_s, time(), attempt.deadline):
             return True
-        self._living.add(target.holder)
+        self.living.add(attempt.holder)
         return False
 
-    def _replace_in_turn(
-        self, request: ElectionRequest, lost: Outcome, target: Incumbent, deadline: Deadline
-    ) -> Outcome | None:
+    def _replace_in_turn(self, role: str, lost: Outcome, attempt: TakeOverAttempt) -> Outcome | None:
         """Wait for this node's turn, so that many candidates do not pre-empt each other's transfers."""
-        session = self._session
-        present = {node.name for node in session.members() if node.status in PRESENT} - {target.holder}
-        spare_s = max(0.0, deadline.left_s() - 2 * ANSWER_S)
-        turn_at_s = boottime_s() + min(turn_s(session.node, present, target.name), spare_s / 2)
+        session = self.session
+        present = {node.name for node in session.members() if node.status in PRESENT} - {attempt.holder}
+        spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)
+        turn_at_s = boottime_s() + min(turn_s(session.node, present, attempt.seat), spare_s / 2)
         try:
-            with waiting_for(f"its turn to replace {target.holder}"):
+            with waiting_for(f"its turn to replace {attempt.holder}"):
                 while (wait_s := round(turn_at_s - boottime_s(), 3)) > 0:
-                    self._pause(target, min(wait_s, OBSERVE_EVERY_S), deadline)
-                    self._check_news(target, deadline)
-            self._check_term(target, deadline, request.retry)
+                    attempt.pause(wait_s)
+                    attempt.check_news()
+            attempt.check_term()
         except TermEnded:
             return None
-        objection = self._objection(target, deadline, request.retry)
-        if not objection and (policy := only_if_of(session, request.role)):
-            run_only_if(session, policy, deadline)
-            objection = self._objection(target, deadline, request.retry)  # the command may have been slow
+        objection = attempt.objection()
+        if not objection and (policy := only_if_of(session, role)):
+            run_only_if(session, policy, attempt.deadline)
+            objection = attempt.objection()  # the command may have been slow
         # The holder's own election may have started in the same second as this one.
-        if not self._has_lapsed(target, deadline):
+        if not self._has_lapsed(attempt):
             return lost._replace(refusal=_STILL_ASKS)
         if objection:
             return lost._replace(refusal=f"the role was not taken over, because {objection}")
-        return self._transfer(request, target, LEASE_OVER.format(holder=target.holder), deadline)
+        return attempt.transfer(LEASE_OVER.format(holder=attempt.holder))
 
-    def _confirm(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
+    def may_act(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
         assert won.tenure is not None
         with suppress(NoQuorum):  # the work matters more than the record, and the next win tries again
             self._record_use(seat, won, deadline.within(deadline.left_s() / 2))
-        return leases.renew(self._session, seat, won.tenure, self._use.lease_s, deadline)
+        return leases.renew(self.session, seat, won.tenure, self._use.lease_s, deadline)
 
     def _record_use(self, seat: str, won: Outcome, deadline: Deadline) -> None:
         """Record the role as an election, unless it is a job, a service, or a lock that this node holds."""
-        session = self._session
+        session = self.session
         assert won.tenure is not None
         role = session.name_of(self._role, deadline=deadline)
         if won.verdict is Verdict.HELD:
@@ -115,7 +110,7 @@ class LeasedElection(TakeOver):
             is_renewal = leases.seems_leased(session, seat, won.tenure)
             if is_renewal and records.is_in_force(own_voter.confirmed(session, self._use.name(role))):
                 return
-            if leases.is_term_of_run(session, seat, won.tenure, deadline):
+            if is_term_of_run(session, seat, won.tenure, deadline):
                 return
         # If the holders of all seats updated the record, different options would change it on every run.
         use = uses.record_election(session, role, self._use, deadline, updates=seat == role)
@@ -125,8 +120,8 @@ class LeasedElection(TakeOver):
                 f"longer one, release it and run `polity forget {shell_word(role)}`"
             )
 
-    def _out_of_time(self, holder: str) -> NoQuorum:
+    def out_of_time(self, old: Tenure) -> NoQuorum:
         return NoQuorum(
-            f"the time ran out before this node could take over from {holder}",
+            f"the time ran out before this node could take over from {old.holder}",
             hint="try again, or " + WAIT_LONGER,
         )

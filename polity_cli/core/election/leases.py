@@ -124,10 +124,3 @@ def has_lapsed(
     # New voters have no log of older tenures. The log's times are rounded down.
     log = session.tenures(seat, current=tenure, limit=1, deadline=deadline)
     return not any(entry.term >= tenure.term and abs(now_s - entry.at) < lease_s + 1 for entry in log)
-
-
-def is_term_of_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a run has this tenure, or has kept it. Raises the errors of a query."""
-    if tenure.is_of_a_run or tenure.forbids_take_over:
-        return True
-    return any(lease.term == tenure.term for lease in session.leases.latest(seat, deadline=deadline))

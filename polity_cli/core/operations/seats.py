@@ -161,11 +161,11 @@ def all_held(
     text += f": {', '.join(str(seat.tenure.holder) for seat in held)}"
     for seat in gone:
         text += f"; {seat.tenure.holder} holds {seat.role}{gone_word(seat.tenure, members)}"
-    stuck = [seat for seat in gone if not (takes_over and seat.tenure.is_leased)]
+    stuck = [seat for seat in gone if not (takes_over and seat.tenure.kind.expires)]
     _, name, tenure = (stuck or others)[0]
     assert tenure.holder is not None
     hint = ""
-    if stuck and tenure.forbids_take_over:
+    if stuck and tenure.kind.forbids_take_over:
         hint = refusal or manual_release_hint(name, tenure)
     elif stuck:
         hint = refusal or f"if {tenure.holder} is permanently down, run `{recall_command(name, tenure)}`"

@@ -133,7 +133,7 @@ def places_by_role(
         return {role: stored.get(key_of(role), ()) for role in tenures}
     places: dict[str, Sequence[Place]] = {}
     for role, tenure in tenures.items():
-        if not (tenure.is_leased or tenure.forbids_take_over or role in also):
+        if not (tenure.kind.needs_process or role in also):
             continue
         queue = queue_of(session, role, deadline=deadline)
         if queue is None:

@@ -29,7 +29,7 @@ _IS_VACANT = f"""holder IS NULL AND slot = '' AND term > 0 AND NOT {_IS_FORGOTTE
 _WAS_RUN = f"(released OR {_starts_with('after', LEASED)} OR {_starts_with('claim', EXITED)})"
 IS_VACANT_LOCK = f"{_IS_VACANT} AND {_WAS_RUN}"
 IS_LEADERLESS = f"{_IS_VACANT} AND NOT {_WAS_RUN}"
-"""The same as `Tenure.is_leaderless`."""
+"""The same as `Tenure.is_leaderless`. A test compares the two for each `HolderKind`."""
 IS_UNCONFIRMED_VACANCY = "seen.holder IS NULL AND seen.is_chosen = 0"
 MAY_BE_IRREGULAR = f"role GLOB '*[^{PLAIN_CHARACTERS}]*'"
 

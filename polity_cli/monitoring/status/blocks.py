@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from polity_cli.core.consensus.history import HistoryEntry
-from polity_cli.core.consensus.tenure import LEASED, PAUSED
+from polity_cli.core.consensus.tenure import PAUSED, kind_of_claim
 from polity_cli.monitoring.view.role_uses import HAND_OVER_S
 from polity_cli.roles.run.reasons import UNBLOCKED, ending_of
 
@@ -63,7 +63,7 @@ def _lock_periods(lock_log: Sequence[HistoryEntry]) -> Iterator[_LockPeriod]:
             period = None
         if entry.holder is not None:
             since = entry.at if period is None else period.since
-            period = _LockPeriod(entry.holder, since, can_lapse=entry.claim.startswith(LEASED))
+            period = _LockPeriod(entry.holder, since, can_lapse=kind_of_claim(entry.claim).expires)
     if period is not None:
         yield period
 

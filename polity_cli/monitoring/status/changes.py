@@ -18,7 +18,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.history import HistoryEntry, merged, missing
 from polity_cli.core.consensus.slot import is_after, order_of
-from polity_cli.core.consensus.tenure import LEASED, PAUSED, Tenure
+from polity_cli.core.consensus.tenure import PAUSED, Tenure, kind_of_claim
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.log_copy import own_log_store
 from polity_cli.core.transport.port import ANSWER_S
@@ -342,7 +342,7 @@ def _may_lack_runs(log: Sequence[HistoryEntry], known_term: int) -> bool:
     if not recent or recent[-1].term > first_term or missing(recent):
         return True
     # A run records its slot shortly after its election, so a voter may have seen only the election.
-    lacks_slot = any(entry.claim.startswith(LEASED) and not entry.slot for entry in recent[1:])
+    lacks_slot = any(kind_of_claim(entry.claim).expires and not entry.slot for entry in recent[1:])
     return lacks_slot or any(run.is_in_doubt for run in slot_runs(recent))
 
 

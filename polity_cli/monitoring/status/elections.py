@@ -9,6 +9,7 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.election import leases
+from polity_cli.core.operations.holder_kinds import is_term_of_run
 from polity_cli.errors import NoQuorum
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import Level, Problem, RoleFacts, SeatFacts
@@ -37,11 +38,7 @@ class ElectedRoles:
                 fault = _lease_fault(session, facts, seat, now_s, deadline)
                 if not fault and seat.tenure.holder in silent:
                     fault = ProblemKind.HOLDER_SILENT
-                if (
-                    fault
-                    and seat.is_held
-                    and leases.is_term_of_run(session, seat.name, seat.tenure, deadline)
-                ):
+                if fault and seat.is_held and is_term_of_run(session, seat.name, seat.tenure, deadline):
                     fault = None
                 self._faults[seat.name, seat.tenure] = fault
         return [facts._replace(seats=list(map(self._with_fault, facts.seats))) for facts in roles]

@@ -26,7 +26,7 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
     for seat in facts.seats:
         if halted := _halted_problem(facts, seat):
             yield halted
-        elif seat.tenure.forbids_take_over and (seat.idle or seat.gone or seat.tenure.has_survivors):
+        elif seat.tenure.kind.forbids_take_over and (seat.idle or seat.gone or seat.tenure.has_survivors):
             yield _manual_release_problem(facts.role, seat, level_if_idle)
         elif seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)

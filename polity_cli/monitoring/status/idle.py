@@ -4,17 +4,16 @@ A role from `polity elect` or `--keep` needs no process, so it counts as idle on
 is not idle while its new holder is waiting for the previous holder's command to stop.
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from enum import StrEnum
-from itertools import zip_longest
 from typing import NamedTuple
 
 from polity_cli.core.client.session import TENURES, Session
-from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, merged
-from polity_cli.core.consensus.tenure import LEASED, Tenure
+from polity_cli.core.consensus.tenure import HolderKind, Tenure
 from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.holder_kinds import may_be_held_by_run, was_transferred_from_run
 from polity_cli.errors import NoQuorum
 from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.roles.run.takeover import lease_is_over
@@ -104,10 +103,9 @@ class IdleRoles:
 
     def _may_be_idle(self, role_tenure: _RoleTenure) -> bool:
         role, tenure = role_tenure
-        if tenure.is_vacant or tenure.is_paused:
+        if tenure.kind is HolderKind.NONE:
             return False
-        is_for_run = role in self._services or tenure.is_of_a_run or tenure.forbids_take_over
-        return is_for_run or _as_log_entry(tenure).is_transfer
+        return role in self._services or may_be_held_by_run(tenure) or _as_log_entry(tenure).is_transfer
 
     def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_RoleTenure, IdleCause]:
         """Forget the roles that are no longer idle, and return those that seem newly idle."""
@@ -144,8 +142,7 @@ class IdleRoles:
         own_lease = own_voter.running_lease(session, role)
         if own_lease and own_lease.term == tenure.term:
             return None
-        is_for_run = tenure.is_of_a_run or tenure.forbids_take_over
-        if not is_for_run and not self._origin(session, role_tenure, deadline).is_from_run:
+        if not may_be_held_by_run(tenure) and not self._origin(session, role_tenure, deadline).is_from_run:
             return None
         leases = session.leases.latest(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)
@@ -153,7 +150,7 @@ class IdleRoles:
         if has_had_a_lease:
             # Runs with --keep do not mark their tenure as leased. A service
             # always needs a run, so it is idle once its lease has expired.
-            needs_lease = role in self._services or tenure.forbids_take_over
+            needs_lease = role in self._services or tenure.kind.forbids_take_over
             is_over = lease_is_over(tenure, leases) or (needs_lease and not may_run)
             return IdleCause.LEASE_OVER if is_over else None
         if self._is_run_overdue(session, role_tenure, deadline, may_run=may_run):
@@ -170,7 +167,7 @@ class IdleRoles:
         origin = self._origin(session, role_tenure, deadline)
         if abs(self._now() - origin.at) < _START_S:
             return False
-        if role_tenure.tenure.is_leased or role_tenure.tenure.forbids_take_over:
+        if role_tenure.tenure.kind.needs_process:
             return not may_run
         if not origin.is_from_run:  # the library's `elect(slot=)` takes no lease
             return False
@@ -182,7 +179,7 @@ class IdleRoles:
     def _origin(self, session: Session, role_tenure: _RoleTenure, deadline: Deadline) -> _TenureOrigin:
         if role_tenure not in self._origins:
             log = _read_log(session, role_tenure, deadline)
-            is_from_run = role_tenure.role in self._services or bool(_was_transferred_from_run(log))
+            is_from_run = role_tenure.role in self._services or bool(was_transferred_from_run(log))
             self._origins[role_tenure] = _TenureOrigin(log[0].at, is_from_run)
         return self._origins[role_tenure]
 
@@ -192,7 +189,7 @@ def _may_be_starting(role_tenure: _RoleTenure, cause: IdleCause, unattended: Col
     if role_tenure.role not in unattended:
         return True
     # A run that has marked its tenure as leased is no longer in the queue, even if it has no lease yet.
-    return role_tenure.tenure.is_leased and cause is IdleCause.NO_RUN
+    return role_tenure.tenure.kind.expires and cause is IdleCause.NO_RUN
 
 
 def _read_log(session: Session, role_tenure: _RoleTenure, deadline: Deadline) -> list[HistoryEntry]:
@@ -202,7 +199,7 @@ def _read_log(session: Session, role_tenure: _RoleTenure, deadline: Deadline) ->
     """
     role, tenure = role_tenure
     log = merged([own_voter.history(session, role, TENURES)], tenure)
-    if not log or log[0].term != tenure.term or _was_transferred_from_run(log) is None:
+    if not log or log[0].term != tenure.term or was_transferred_from_run(log) is None:
         log = session.tenures(role, current=tenure, deadline=deadline)
     # New voters have no log of the tenures that were decided before they were added.
     return [entry for entry in log if entry.term <= tenure.term] or [_as_log_entry(tenure)]
@@ -210,22 +207,3 @@ def _read_log(session: Session, role_tenure: _RoleTenure, deadline: Deadline) ->
 
 def _as_log_entry(tenure: Tenure) -> HistoryEntry:
     return entry_of(tenure, 0, is_chosen=True)
-
-
-def _was_transferred_from_run(log: Sequence[HistoryEntry]) -> bool | None:
-    """Return whether the newest tenures are a chain of transfers between nodes that began at a run.
-
-    Return None if a gap in the log makes this impossible to determine.
-    """
-    for entry, earlier in zip_longest(log, log[1:]):
-        assert entry is not None
-        # Holders have odd terms and vacancies even ones, so a transfer raises the term by 2.
-        before = earlier if earlier and earlier.term == entry.term - 2 else None
-        # A node transfers a role to itself when a run starts there. In this case the run uses --keep.
-        if not entry.is_transfer or (before and before.holder == entry.holder):
-            return False
-        if entry.after[ID_BYTES:].startswith(LEASED):
-            return True
-        if before is None:
-            break
-    return None

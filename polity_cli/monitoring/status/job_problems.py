@@ -11,6 +11,7 @@ from itertools import takewhile
 from polity_cli.core.client.explain import recall_command
 from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.slot import is_after
+from polity_cli.core.operations.holder_kinds import may_expire
 from polity_cli.core.operations.reports import clear_command
 from polity_cli.core.wire.report import NodeReport, Origin
 from polity_cli.monitoring.status.jobs_with_services import evaluate_placement, miss_by_service
@@ -300,7 +301,7 @@ def _missed_run_problem(
 
 def _missed_hint(facts: RoleFacts) -> str:
     seat = facts.seats[0]
-    if seat.tenure.is_of_a_run and not seat.idle:
+    if may_expire(seat.tenure) and not seat.idle:
         return f"the role is in use by another command on {seat.tenure.holder}"
     if not seat.tenure.is_vacant:
         recall = recall_command(seat.name, seat.tenure)

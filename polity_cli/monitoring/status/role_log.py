@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, lacks_start
-from polity_cli.core.consensus.tenure import LEASED, PAUSED
+from polity_cli.core.consensus.tenure import PAUSED, kind_of_claim
 from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of, is_requested_move
 from polity_cli.roles.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline
@@ -31,7 +31,7 @@ class RoleLog(NamedTuple):
     @property
     def may_be_managed_service(self) -> bool:
         """Whether a run without a slot has held the role. Only then may the role have a work lock."""
-        return any(entry.claim.startswith(LEASED) and not entry.slot for entry in self.entries)
+        return any(kind_of_claim(entry.claim).expires and not entry.slot for entry in self.entries)
 
     def lacks_early_terms(self, limit: int) -> bool:
         """Return whether the log has fewer than `limit` entries, although the role had earlier terms."""
@@ -72,7 +72,7 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
         return None
     if ending_of(reason).is_lost_lease:
         return LoggedMove.TAKE_OVER
-    if not entry.claim.startswith(LEASED) or is_requested_move(entry, earlier):
+    if not kind_of_claim(entry.claim).expires or is_requested_move(entry, earlier):
         return LoggedMove.TRANSFER
     # A run transfers a role only to its own node, so this is a failover unless that node already held it.
     return LoggedMove.TAKE_OVER if previous else None

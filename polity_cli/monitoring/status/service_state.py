@@ -103,7 +103,11 @@ class ServiceCase:
     def _progress_of(self, seat: SeatFacts) -> ServiceProgress:
         service_progress = progress(self.facts.view, seat.name)
         # The node's report may come from a standby, while the holder's has not arrived.
-        if service_progress.work is None and seat.tenure.is_leased and seat.age_s(self.now_s) >= HAND_OVER_S:
+        if (
+            service_progress.work is None
+            and seat.tenure.kind.expires
+            and seat.age_s(self.now_s) >= HAND_OVER_S
+        ):
             return service_progress._replace(state=ProgressState.UNKNOWN)
         return service_progress
 

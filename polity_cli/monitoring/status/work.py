@@ -12,6 +12,7 @@ from typing import NamedTuple
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
+from polity_cli.core.operations.holder_kinds import may_be_held_by_run
 from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.view.view import View
@@ -121,8 +122,7 @@ class RoleFacts(NamedTuple):
 
     def is_elected(self, seat: SeatFacts) -> bool:
         """Return whether a seat is held without a process: after an election, or as a kept lock."""
-        is_for_run = seat.tenure.is_of_a_run or seat.tenure.forbids_take_over
-        return self.may_be_elected and seat.is_held and not is_for_run
+        return self.may_be_elected and seat.is_held and not may_be_held_by_run(seat.tenure)
 
     @property
     def origin(self) -> str:

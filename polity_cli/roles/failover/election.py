@@ -55,17 +55,6 @@ def fail_over(session: Session, policy: FailoverPolicy, action: Action, old: Ten
     return outcome
 
 
-def was_won_by_failover(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether the holder has the role from automatic failover. Raises NoQuorum, SerfError."""
-    if tenure.is_vacant or tenure.is_paused or tenure.is_of_a_run:
-        return False
-    log = session.tenures(role, current=tenure, limit=1, deadline=deadline)
-    return any(
-        entry.term == tenure.term and entry.reason.startswith((ELECTED_BY_AGENT, HOLDER_GONE))
-        for entry in log
-    )
-
-
 def release_if_drained(session: Session, role: str, won: Tenure) -> Tenure:
     """Check for a drain after winning, so that the drain either sees this win or is seen here.
 

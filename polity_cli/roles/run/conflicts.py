@@ -37,7 +37,7 @@ def lost_election_error(
     if kind is LostElection and (halted := _halted_error(session, {spec.role: outcome.tenure})):
         return add_holder_note(halted, session, spec.role, outcome.tenure)
     # A dead holder requires an operator, unless this job will take over automatically.
-    needs_help = error.is_gone and not (spec.takes_over and outcome.tenure.is_leased)
+    needs_help = error.is_gone and not (spec.takes_over and outcome.tenure.kind.expires)
     needs_help = needs_help or outcome.tenure.has_survivors
     error = kind(str(error), holder=error.holder, term=error.term, is_gone=needs_help, hint=error.hint)
     return add_holder_note(error, session, spec.role, outcome.tenure)

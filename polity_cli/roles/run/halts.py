@@ -16,7 +16,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.explain import gone_word, recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.tenure import Tenure, usable_reason
+from polity_cli.core.consensus.tenure import HolderKind, Tenure, usable_reason
 from polity_cli.core.transport.questions import Body, Topic
 from polity_cli.core.wire.report import MOST_HALTS, Halt, NodeReport
 from polity_cli.errors import PolityError, SerfError
@@ -93,9 +93,11 @@ def ask_for_halts(session: Session, tenures: Mapping[str, Tenure]) -> dict[str, 
 
 
 def _may_be_halted(session: Session, tenure: Tenure) -> bool:
-    if tenure.is_vacant or tenure.is_paused or tenure.is_pinned or tenure.is_of_a_run:
-        return False
-    return not gone_word(tenure, session.last_members)
+    match tenure.kind:
+        case HolderKind.NONE | HolderKind.LEASED | HolderKind.PINNED:
+            return False
+        case HolderKind.UNMARKED | HolderKind.GRANTED | HolderKind.NO_TAKE_OVER:
+            return not (tenure.has_used_slot or gone_word(tenure, session.last_members))
 
 
 def _ask(session: Session, nodes: set[str]) -> dict[str, dict[str, Halt]]:

@@ -97,17 +97,6 @@ def has_other_local_run(session: Session, role: str, tenure: Tenure, deadline: D
     return is_its_lease and latest.left_s > 0 and not _has_ended(session, role, latest, ANSWER_S)
 
 
-def is_held_by_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a run without --keep has this tenure. Raises NoQuorum, SerfError."""
-    if tenure.is_leased or tenure.forbids_take_over:
-        return True
-    if not tenure.is_of_a_run:
-        return False
-    # An election can have a slot too, but it has no lease.
-    leases = session.leases.latest(role, deadline=deadline)
-    return any(lease.term == tenure.term or lease.older_s for lease in leases)
-
-
 def is_lease_expired_or_replaced(session: Session, role: str, term: int, deadline: Deadline) -> bool:
     """Return whether this term's lease has expired or a later term has one. Raises NoQuorum, SerfError."""
     latest = _latest_lease(session.leases.latest(role, deadline=deadline))

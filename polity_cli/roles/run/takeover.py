@@ -31,6 +31,7 @@ from typing import NamedTuple
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.messages import Lease
 from polity_cli.core.consensus.tenure import Tenure, is_joint_epoch
+from polity_cli.core.operations.holder_kinds import may_expire
 from polity_cli.core.operations.own_voter import running_lease
 from polity_cli.roles.run.spec import MAX_CLOCK_RATE_RATIO, Bounds, RunSpec
 from polity_cli.serf.member_status import MemberStatus
@@ -64,7 +65,7 @@ def first_lease_s(bounds: Bounds) -> float:
 def lease_is_over(tenure: Tenure, leases: Collection[Lease]) -> bool:
     """Return whether a run held this tenure and its lease has expired, given a quorum's `leases`."""
     had_lease = any((lease.node, lease.term) == (tenure.holder, tenure.term) for lease in leases)
-    return tenure.is_of_a_run and had_lease and not _may_be_running(tenure, leases)
+    return may_expire(tenure) and had_lease and not _may_be_running(tenure, leases)
 
 
 def _may_be_running(tenure: Tenure, leases: Collection[Lease]) -> bool:
@@ -131,10 +132,10 @@ class HolderWatch:
     def _evaluate_without_lease(self, tenure: Tenure, asked_s: float) -> LeaseVerdict:
         if self._no_lease_since_s is None:
             self._no_lease_since_s = boottime_s()
-        wait_limit_s = self._first_lease_s if tenure.is_leased else _UNMARKED_FIRST_LEASE_S
+        wait_limit_s = self._first_lease_s if tenure.kind.expires else _UNMARKED_FIRST_LEASE_S
         if asked_s - self._no_lease_since_s < wait_limit_s:
             return LeaseVerdict.UNKNOWN
-        return LeaseVerdict.LAPSED if tenure.is_leased else LeaseVerdict.STAYS
+        return LeaseVerdict.LAPSED if tenure.kind.expires else LeaseVerdict.STAYS
 
     def _is_renewed(self, lease: Lease, asked_s: float) -> bool:
         """Return whether a voter reports more lease time than could remain from its earlier reading."""

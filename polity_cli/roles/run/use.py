@@ -5,6 +5,7 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
+from polity_cli.core.operations.holder_kinds import may_be_elected, may_expire
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.hints import Hint
@@ -41,7 +42,7 @@ def check_no_election(session: Session, spec: RunSpec, tenure: Tenure, *, is_won
 
     A lock that only meets or follows other runs sends no query. Raises PolityError.
     """
-    may_be_election = not (tenure.released or tenure.term == 1) if is_won else tenure.may_be_elected
+    may_be_election = not (tenure.released or tenure.term == 1) if is_won else may_be_elected(tenure)
     if spec.kind is Kind.LOCK and may_be_election:
         role = split_seat(spec.role)[0] if spec.seat > 1 else spec.role
         if uses.is_election(session, role, Deadline(spec.query_timeout_s)):
@@ -61,25 +62,6 @@ def check_recorded_kind(session: Session, role: str, spec: RunSpec, deadline: De
         )
 
 
-def is_held_by_election(session: Session, role: str, seat: str, held: Tenure, deadline: Deadline) -> bool:
-    """Return whether a seat of `role` is held through an election, and not for a run. Raises PolityError."""
-    if not held.may_be_elected:
-        return False
-    # A run with --keep leaves no mark, but it leaves a lease. A transfer adds 2 to the term.
-    terms = (held.term, held.term - 2) if held.is_transferred else (held.term,)
-    if any(lease.term in terms for lease in session.leases.latest(seat, deadline=deadline)):
-        return False
-    return not belongs_to_runs(uses.read(session, role, deadline, trust_ledger=False), held)
-
-
-def belongs_to_runs(use: RoleUse | None, held: Tenure) -> bool:
-    """Return whether a role is for a service or a job, which a stray election must not stop for good.
-
-    A job counts only after its first slot, because nodes that lose to an elected holder record it too.
-    """
-    return use is not None and (use.kind is Kind.SERVICE or (use.kind is Kind.JOB and bool(held.slot)))
-
-
 def use_of(spec: RunSpec) -> RoleUse | None:
     """Return how the run uses its role. A lock needs no record, unless it is a command with several seats."""
     if spec.slot:
@@ -94,7 +76,7 @@ def record_use_if_held_permanently(session: Session, spec: RunSpec, tenure: Tenu
     """Record a job or service whose role is held permanently, since no run may ever win and record it."""
     if spec.seats != 1 or spec.keep:
         return False
-    if tenure.is_vacant or tenure.is_of_a_run:
+    if tenure.is_vacant or may_expire(tenure):
         return False
     return record_use(session, spec.role, spec, tenure, QUERY_TIMEOUT_S)
 

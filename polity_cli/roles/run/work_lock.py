@@ -132,7 +132,7 @@ class WorkLock:
         later_terms = current.term - held.tenure.term
         if later_terms <= 0:
             return False
-        if not held.tenure.is_leased:  # no node can have taken it over
+        if not held.tenure.kind.expires:  # no node can have taken it over
             return True
         # A recall leaves a vacancy, which a node may have filled. A failover is a transfer, which skips it.
         return later_terms <= 2 and not entry_of(current, 0, is_chosen=True).is_transfer
@@ -205,7 +205,7 @@ class WorkLock:
         """Return whether another node's lock depends on a lease that has expired."""
         if self._watch.term != tenure.term:
             self._watch = HolderWatch(tenure.term, self._spec.bounds)
-        if not tenure.is_leased:
+        if not tenure.kind.expires:
             return False
         return self._watch.evaluate(session, name, tenure, _query_deadline()) is LeaseVerdict.LAPSED
 
@@ -255,7 +255,7 @@ def is_in_use(session: Session, name: str, lock: Tenure, deadline: Deadline) -> 
 
 def node_with_work(session: Session, name: str, lock: Tenure, deadline: Deadline) -> str | None:
     """Return the node on which the service may still be running, given this work lock. Raises NoQuorum."""
-    if lock.holder is not None and not lock.is_leased:
+    if lock.holder is not None and not lock.kind.expires:
         return lock.holder
     vacancy = lock if lock.is_vacant else lock.emptied(b"")
     wait = wait_for_runs(session, name, vacancy, ended_up_to=0, deadline=deadline)

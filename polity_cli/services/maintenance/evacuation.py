@@ -19,6 +19,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import is_lock, lock_of
 from polity_cli.core.operations.active_roles import read_active
+from polity_cli.core.operations.holder_kinds import is_held_by_run, work_of_holder
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import StillWorking
 from polity_cli.monitoring.view.objections import Concern, Objection, objections
@@ -26,13 +27,12 @@ from polity_cli.monitoring.view.policy import Operation, Ruling, ruling
 from polity_cli.monitoring.view.reader import read_view
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run import reasons
-from polity_cli.roles.run.handover import is_held_by_run
 from polity_cli.roles.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
-from polity_cli.services.maintenance.holders import describe_gone_holder, has_command, kind_of_holder
+from polity_cli.services.maintenance.holders import describe_gone_holder, has_command
 from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
@@ -242,9 +242,9 @@ class Evacuation:
                 if wait := enforce(session, view, role, self._evaluate_objections(view, role), self.warnings):
                     return MoveDeferred(_why_waiting(wait))
             return self._recall(session, role, tenure, reason)
-        if tenure.slot != tenure.after_slot:
+        if tenure.has_used_slot:
             return MoveDeferred(f"is still running for the slot {tenure.slot}")
-        kind = kind_of_holder(session, role, tenure, kind)
+        kind = work_of_holder(session, role, tenure, kind)
         if kind is not Kind.SERVICE:
             return _RUNNING_JOB if kind is Kind.JOB else _wait_for_lock(session, tenure)
         view = read_view(session, [role], registers=tenures, fresh_s=ANSWER_S)

@@ -1,12 +1,8 @@
-"""Finds out what a role's holder is running. A drain or a pause stops a service, and waits for the rest."""
+"""Finds out whether a role's holder is running a command, for which a drain or a pause has to wait."""
 
 from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.consensus.uses import Kind
-from polity_cli.core.operations.reports import read_reports
-from polity_cli.core.operations.seats import split_seat
-from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 from polity_cli.system.clock import Deadline
@@ -15,29 +11,10 @@ _FIRST_LEASE_S = 5.0
 """How long a run may take from its election to its first lease. It needs only a few round trips."""
 
 
-def kind_of_holder(session: Session, seat: str, held: Tenure, recorded: Kind | None) -> Kind:
-    """Return the kind of work that holds a seat, given the role's `recorded` use. Raises SerfError.
-
-    A service starts even if it fails to record its use (`roles/run/use.py`), so its node's report counts too.
-    """
-    if held.forbids_take_over:  # only a lock marks its term like this
-        return Kind.LOCK
-    if recorded is Kind.SERVICE:
-        return Kind.SERVICE
-    role, _ = split_seat(seat)
-    reports = read_reports(
-        session, [str(held.holder)], roles={role, seat}, fresh_s=None, deadline=Deadline(ANSWER_S)
-    )
-    for report in reports.values():
-        if any((work.kind, work.seat, work.term) == (Kind.SERVICE, seat, held.term) for work in report.work):
-            return Kind.SERVICE
-    return recorded or Kind.LOCK
-
-
 def describe_gone_holder(session: Session, held: Tenure) -> str:
     """Return why a lock must be waited for although its holder is gone, or "" if Serf shows it as alive."""
     gone = gone_word(held, session.last_members)
-    if gone and held.forbids_take_over:
+    if gone and held.kind.forbids_take_over:
         return f"{held.holder} holds it{gone}, but this lock does not fail over (see `polity status`)"
     return gone and f"{held.holder} holds it{gone}, but its lease has not expired yet"
 

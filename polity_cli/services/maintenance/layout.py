@@ -113,7 +113,7 @@ class Layout:
             return "that node is drained; use `polity drain` to move its services"
         if node in self.view.leaving:
             return "that node is leaving; use `polity leave --drain` there to move its services"
-        if not self.view.tenure(seat).is_leased:
+        if not self.view.tenure(seat).kind.expires:
             return "that node holds the role, but is not running the service"
         service_progress = progress(self.view, seat)
         if node in self.view.reports and not (service_progress.is_up or _is_starting(service_progress)):

@@ -145,7 +145,7 @@ class NodeChecks:
             return "is about to start here" if is_starting else ""
         if role not in self._standby_until or not self._standby_until[role].left_s():
             return ""
-        if tenure.holder in drained or (tenure.is_leased and tenure.holder not in view.alive):
+        if tenure.holder in drained or (tenure.kind.expires and tenure.holder not in view.alive):
             return f"is moving off {tenure.holder}"
         return "has no holder" if are_moves_expected and tenure.is_vacant else ""
 
@@ -154,7 +154,7 @@ class NodeChecks:
 
         A drain mark would make that run release the role.
         """
-        if not tenure.is_leased:
+        if not tenure.kind.expires:
             return False
         leases = session.leases.latest(seat, deadline=operation_deadline())
         if any(lease.term >= tenure.term for lease in leases):

@@ -20,6 +20,7 @@ from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, 
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.drains import check_unreserved
+from polity_cli.core.operations.holder_kinds import is_held_by_run, work_of_holder
 from polity_cli.core.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import BadInput, ElectionAborted, Pinned, PolityError, StillWorking
@@ -28,10 +29,10 @@ from polity_cli.monitoring.view.objections import objections
 from polity_cli.monitoring.view.policy import Operation, ruling
 from polity_cli.monitoring.view.reader import Depth, read_use_view, read_view
 from polity_cli.roles.run import disk_pins, pins, reasons
-from polity_cli.roles.run.handover import is_held_by_run, wait_for_runs
+from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.roles.run.takeover import DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
-from polity_cli.services.maintenance.holders import KeptRoles, describe_gone_holder, kind_of_holder
+from polity_cli.services.maintenance.holders import KeptRoles, describe_gone_holder
 from polity_cli.services.maintenance.pause_place import PausePlace
 from polity_cli.services.maintenance.pin_cases import Case, running_service, unpin_command
 from polity_cli.services.maintenance.refusals import enforce
@@ -248,14 +249,14 @@ class Pause:
 
     def _job_or_lock(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
         """Return an obstacle if the holder runs a job or a lock, rather than a service or nothing at all."""
-        is_of_a_run = is_held_by_run(session, seat, held, operation_deadline())
-        if not (is_of_a_run or self._kept_roles.may_run_command(session, seat, held)):
+        has_run = is_held_by_run(session, seat, held, operation_deadline())
+        if not (has_run or self._kept_roles.may_run_command(session, seat, held)):
             return None
         text = f"{seat} is not paused: it is still running on {held.holder}"
-        if held.slot != held.after_slot:
+        if held.has_used_slot:
             return Obstacle(f"{text} for the slot {held.slot}", _WAIT_OR_FORCE)
         recorded = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
-        kind = kind_of_holder(session, seat, held, recorded)
+        kind = work_of_holder(session, seat, held, recorded)
         if kind is Kind.SERVICE:
             return None
         if gone := describe_gone_holder(session, held):

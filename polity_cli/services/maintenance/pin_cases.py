@@ -77,7 +77,7 @@ def why_idle(case: Case) -> str:
         return "is paused"
     if disk_pins.is_request(case.role) or (case.role.is_vacant and keeps_failing(case)):
         return "keeps failing"
-    if not case.lock.is_vacant or case.role.is_leased:
+    if not case.lock.is_vacant or case.role.kind.expires:
         return ""
     _, number = split_seat(case.seat)
     if number <= case.seats and any(_objection_to(case, node) is None for node in case.supervisors):

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Verdict
-from polity_cli.core.consensus.tenure import Tenure, check_role
+from polity_cli.core.consensus.tenure import HolderKind, Tenure, check_role
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import own_voter
 from polity_cli.core.transport.port import GOSSIP_TICK_S
@@ -56,10 +56,12 @@ def _elected_tenure(session: Session, seat: str) -> Tenure | None:
     That saves the quorum read of a work lock that does not exist.
     """
     tenure = own_voter.latest(session, seat)
-    if tenure.is_vacant or tenure.is_paused or tenure.is_leased or tenure.is_pinned:
-        return None
-    lock = own_voter.latest(session, lock_of(seat))
-    return tenure if lock.is_unused and not own_voter.is_unreadable(session) else None
+    match tenure.kind:
+        case HolderKind.NONE | HolderKind.LEASED | HolderKind.PINNED:
+            return None
+        case HolderKind.UNMARKED | HolderKind.GRANTED | HolderKind.NO_TAKE_OVER:
+            lock = own_voter.latest(session, lock_of(seat))
+            return tenure if lock.is_unused and not own_voter.is_unreadable(session) else None
 
 
 @waiting_for("the supervisor on the previous holder")

@@ -162,7 +162,7 @@ def test_a_role_may_stay_leased_but_its_work_lock_never_does(is_group):
     held = Register(Ballot(5, b"p"), Ballot(5, b"p"), Tenure(3, "n2", LEASED + b"1234"))
     registers = {"db": held, lock_of("db"): held}
     new = rules.rescue(registers, "n1", is_group=is_group, rng=Seeded(1), codec=voter_list_codec)
-    assert [role for role, each in new.registers if each.tenure.is_leased] == ["db"] * is_group
+    assert [role for role, each in new.registers if each.tenure.kind.expires] == ["db"] * is_group
 
 
 def test_a_rescue_of_permanent_voters_records_its_floor_but_creates_no_horizon():

@@ -12,6 +12,7 @@ from polity_cli.core.consensus.tenure import (
     marked_claim,
     rescued_claim,
 )
+from polity_cli.core.operations.holder_kinds import may_expire
 
 HELD = VACANT.filled_by("n1", b"claim--1")
 
@@ -43,9 +44,9 @@ def test_only_the_transfer_that_unpins_a_work_lock_ends_a_pin():
 
 def test_a_role_that_was_won_without_a_lease_or_a_slot_is_not_taken_for_a_run():
     with_slot = VACANT.filled_by("n1", b"claim--1", "7")
-    assert with_slot.is_of_a_run
-    assert VACANT.filled_by("n1", leased_claim(b"claim--1")).is_of_a_run
-    assert not with_slot.emptied(b"claim--2").filled_by("n1", b"claim--3").is_of_a_run
+    assert may_expire(with_slot)
+    assert may_expire(VACANT.filled_by("n1", leased_claim(b"claim--1")))
+    assert not may_expire(with_slot.emptied(b"claim--2").filled_by("n1", b"claim--3"))
 
 
 def test_a_role_is_new_at_a_horizon_but_not_after_it_was_forgotten():
@@ -60,12 +61,12 @@ def test_a_negative_term_from_a_user_matches_no_rescued_holder():
 
 
 def test_the_vacancy_within_a_transfer_has_its_claim_but_no_lease_or_pin():
-    assert not HELD.transferred("n2", leased_claim(b"claim--2")).vacancy_before().is_leased
+    assert not HELD.transferred("n2", leased_claim(b"claim--2")).vacancy_before().kind.expires
     assert not HELD.transferred("n1", marked_claim(b"claim--2", PINNED)).vacancy_before().is_pinned
 
 
 def test_a_vacancy_is_taken_neither_for_a_run_nor_for_a_rescued_holder():
-    assert not VACANT.filled_by("n1", b"claim--1", "7").emptied(b"claim--2").is_of_a_run
+    assert not may_expire(VACANT.filled_by("n1", b"claim--1", "7").emptied(b"claim--2"))
     assert not HELD.emptied(b"claim--2").forgotten(forgetting_claim(b"claim--3")).is_rescued
 
 

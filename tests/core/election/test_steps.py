@@ -26,7 +26,7 @@ def test_the_first_election_bootstraps_a_cluster_in_which_one_of_three_may_fail(
 
 @pytest.mark.parametrize(("options", "expires"), [({}, False), ({"leased": True}, True)])
 def test_a_role_expires_only_if_it_was_requested_with_a_lease(simulated, options, expires):
-    assert elect(simulated(3), **options).tenure.is_leased is expires
+    assert elect(simulated(3), **options).tenure.kind.expires is expires
 
 
 @pytest.mark.parametrize(("leaves_slot_free", "second"), [(False, Verdict.TAKEN), (True, Verdict.WON)])

@@ -14,6 +14,7 @@ from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import PAUSED, PINNED, VACANT
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.election import attempt
 from polity_cli.core.election import take_over as election
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.seat_choice import SeatChoice
@@ -141,7 +142,7 @@ def test_a_service_stays_after_a_rescue_has_removed_the_mark_of_its_lease(five):
     session = five.session("n1")
     record_service(session)
     held = session.tenure_of("report")
-    assert election._why_protected(session, "report", held._replace(after=held.claim), Deadline(5))
+    assert attempt.why_protected(session, "report", held._replace(after=held.claim), Deadline(5))
 
 
 def test_a_drained_node_does_not_take_over(five):
@@ -227,7 +228,7 @@ def test_the_turns_of_three_nodes_are_no_later_than_those_of_the_agent(size):
 
 
 def test_a_higher_term_in_a_ledger_of_an_earlier_cluster_does_not_end_the_wait(five, monkeypatch):
-    monkeypatch.setattr(election.own_voter, "confirmed", lambda *_: VACANT._replace(term=100))
+    monkeypatch.setattr(attempt.own_voter, "confirmed", lambda *_: VACANT._replace(term=100))
     five.kill("n1")
     assert take_over(five) == (Verdict.WON, "")
 

@@ -17,6 +17,7 @@ _MODULES = {
     """,
     "the take-over": """
         client/sightings transport/sightings election/take_over election/leases election/leased_election
+        election/attempt operations/holder_kinds
     """,
     "drains": """
         consensus/drain_marks operations/drains election/eligibility client/vacancy_probe

@@ -7,9 +7,10 @@ from typing import ClassVar
 from polity_cli.core.client.leases import Leases
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.messages import Leased
-from polity_cli.core.election import leases, take_over
+from polity_cli.core.election import attempt, leased_election, leases
 from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.take_over import TakeOver
+from polity_cli.core.operations import holder_kinds
 from polity_cli.roles.failover import manager
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs.checks import Finding
@@ -63,7 +64,7 @@ def a_new_term_shortens_the_same_nodes_lease(patch):
 
 @bug(LeasedElections("E17"))
 def a_take_over_checks_the_lease_only_before_its_transfer(patch):
-    patch.setattr(TakeOver, "_confirm", lambda *_: True)
+    patch.setattr(TakeOver, "may_act", lambda *_: True)
 
 
 @bug(LeasedElections("E18", cron.the_holder_stops_asking))
@@ -89,17 +90,17 @@ def a_holder_without_a_lease_is_replaced_at_once(patch):
 
 @bug(LeasedElections("E20", cron.the_holder_needs_no_lease))
 def any_holder_has_to_keep_asking(patch):
-    patch.setattr(LeasedElection, "_is_elected", lambda *_: True)
+    patch.setattr(leased_election, "must_keep_asking", lambda *_: True)
 
 
 @bug(LeasedElections("E20", cron.the_holder_needs_no_lease))
 def a_kept_lock_has_to_keep_asking(patch):
-    patch.setattr(leases, "is_term_of_run", lambda *_: False)
+    patch.setattr(holder_kinds, "is_term_of_run", lambda *_: False)
 
 
 @bug(LeasedElections("E21", cron.serf_loses_the_holder))
 def a_take_over_replaces_a_holder_during_its_lease(patch):
-    patch.setattr(take_over, "read_lease", lambda *_: Leased())
+    patch.setattr(attempt, "read_lease", lambda *_: Leased())
 
 
 @bug(LeasedElections("E21", cron.an_agent_fails_over))

@@ -62,7 +62,7 @@ BUGS = {
     "a lock moves to its waiter": LeaveBug(
         "X4",
         _script(lock("n0", 1.0, 20.0)._replace(wait=False, wait_for_s=inf), lock("n1", 2.0, 1.0)),
-        (evacuation, "kind_of_holder", lambda *_: uses.Kind.SERVICE),
+        (evacuation, "work_of_holder", lambda *_: uses.Kind.SERVICE),
     ),
     "a service needs no standby": LeaveBug(
         "X5", _script(service("n0")), (LeaveEvacuation, "check_movable", _nothing), "n0"

@@ -9,7 +9,8 @@ from textwrap import dedent
 from typing import ClassVar
 
 from polity_cli.core.client.broadcast import Broadcaster
-from polity_cli.core.election import take_over
+from polity_cli.core.election import attempt
+from polity_cli.core.election.attempt import TakeOverAttempt
 from polity_cli.core.operations import holder_notes, holder_probe, voter_list, waiters
 from polity_cli.core.transport import direct, slow_agent
 from polity_cli.core.transport.direct import DirectNetwork
@@ -148,7 +149,7 @@ def a_command_waits_for_an_agent_that_has_given_up(patch):
 
 @bug(SlowAgents("SA1", scenarios.agents_stall_while_candidates_wait_for_their_turns))
 def a_waiting_candidate_polls_through_serf(patch):
-    patch.setattr(take_over, "read_directly", lambda it, name, limit: it.query(name, deadline=limit).tenure)
+    patch.setattr(attempt, "read_directly", lambda it, name, limit: it.query(name, deadline=limit).tenure)
 
 
 @bug(SlowAgents("SA6", scenarios.another_user_takes_over_behind_a_firewall))
@@ -158,12 +159,12 @@ def an_agent_is_taken_for_direct_connections(patch):
 
 @bug(SlowAgents("SA7", scenarios.the_time_runs_out_at_each_step))
 def a_take_over_blames_voters_that_had_no_time(patch):
-    patch.setattr(take_over.TakeOver, "_has_time_for_voters", lambda *_: True)
+    patch.setattr(TakeOverAttempt, "_has_time_for_voters", lambda *_: True)
 
 
 @bug(SlowAgents("SA7", scenarios.the_voters_fall_silent_during_a_take_over))
 def a_take_over_never_blames_the_voters(patch):
-    patch.setattr(take_over.TakeOver, "_has_time_for_voters", lambda *_: False)
+    patch.setattr(TakeOverAttempt, "_has_time_for_voters", lambda *_: False)
 
 
 @bug(SlowAgents("SA8", scenarios.serf_shows_a_running_voter_as_leaving))

@@ -8,10 +8,11 @@ from typing import ClassVar
 from polity_cli.core.client.leases import Leases
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import is_mark
-from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.election import absences, eligibility
+from polity_cli.core.consensus.tenure import HolderKind, Tenure
+from polity_cli.core.election import absences, attempt, eligibility
 from polity_cli.core.election import take_over as election
 from polity_cli.core.election.absences import AbsenceTimer
+from polity_cli.core.election.attempt import TakeOverAttempt
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.operations import own_voter
 from polity_cli.core.wire.report import NodeReport
@@ -79,7 +80,7 @@ def an_election_takes_over_from_any_term_of_the_holder(patch):
 
 @bug(SimultaneousTakeOvers("E2"))
 def an_election_checks_for_a_drain_only_before_it_takes_over(patch):
-    patch.setattr(election, "_release_if_drained", lambda *_: None)
+    patch.setattr(TakeOverAttempt, "_release_if_drained", lambda *_: None)
 
 
 @bug(SimultaneousTakeOvers("E3"))
@@ -143,7 +144,7 @@ def an_earlier_job_protects_an_elected_holder(patch):
 
 @bug(SimultaneousTakeOvers("E16", take_over.FORMER_JOBS))
 def an_election_takes_over_from_a_run(patch):
-    patch.setattr(Tenure, "is_leased", False)
+    patch.setattr(HolderKind, "needs_process", False)
 
 
 @bug(Turns("E10", turns.all_compete))
@@ -167,14 +168,14 @@ def a_candidate_queries_the_holder_of_a_term_that_has_ended(patch):
 
 
 def _skip_objections(patch, *, after_query):
-    shipped, ended = TakeOver._objection, Leases.ended
+    shipped, ended = TakeOverAttempt.objection, Leases.ended
     has_asked = set()
 
     def objection(failover, *arguments):
         is_skipped = (failover._session.leases in has_asked) == after_query
         return None if is_skipped else shipped(failover, *arguments)
 
-    patch.setattr(TakeOver, "_objection", objection)
+    patch.setattr(TakeOverAttempt, "objection", objection)
     patch.setattr(Leases, "ended", lambda it, *call, **rest: has_asked.add(it) or ended(it, *call, **rest))
 
 
@@ -194,7 +195,7 @@ def a_candidate_queries_the_holder_before_only_if(patch):
 
 @bug(Turns("E11", turns.the_holder_returns_before_a_late_turn))
 def a_candidate_sleeps_until_its_turn(patch):
-    patch.setattr(election, "OBSERVE_EVERY_S", inf)
+    patch.setattr(attempt, "OBSERVE_EVERY_S", inf)
     patch.setattr(absences, "MAX_BLIND_S", inf)
 
 
@@ -226,7 +227,7 @@ def a_candidate_observes_only_the_current_seats_holder(patch):
 
 @bug(Turns("E14", turns.all_compete))
 def a_candidate_waits_for_its_turn_although_the_term_has_ended(patch):
-    patch.setattr(TakeOver, "_check_news", lambda *_: None)
+    patch.setattr(TakeOverAttempt, "check_news", lambda *_: None)
 
 
 @bug(Turns("E15", turns.all_compete))

@@ -107,7 +107,7 @@ def test_a_service_is_taken_over_as_soon_as_its_lease_expires(cluster):
     n2_holds(cluster, lease_s=2, renews_until_s=20)
     held = acquire(cluster, SERVICE)
     assert 22.0 < held.confirmed_s < 22.4
-    assert (held.tenure.term, held.tenure.is_leased) == (3, True)
+    assert (held.tenure.term, held.tenure.kind.expires) == (3, True)
     assert [it.order.reason for it in cluster.done if it.order.to] == ["the lease of n2 was over"]
     assert len(elections(cluster)) <= 2
     assert waiting(cluster) == []
@@ -221,7 +221,7 @@ def test_a_standby_survives_a_full_disk(cluster, monkeypatch):
 
 
 def test_a_role_acquired_with_keep_is_not_marked_as_leased(cluster):
-    assert not acquire(cluster, WAITER._replace(keep=True)).tenure.is_leased
+    assert not acquire(cluster, WAITER._replace(keep=True)).tenure.kind.expires
 
 
 @pytest.mark.parametrize("node", ["n1", "n4"], ids=["a voter", "no voter"])

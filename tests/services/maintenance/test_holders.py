@@ -3,9 +3,10 @@
 import pytest
 
 from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.operations import holder_kinds
+from polity_cli.core.operations.holder_kinds import work_of_holder
 from polity_cli.core.wire.report import NodeReport, WorkReport
-from polity_cli.services.maintenance import holders
-from polity_cli.services.maintenance.holders import KeptRoles, kind_of_holder
+from polity_cli.services.maintenance.holders import KeptRoles
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 
 
@@ -22,9 +23,9 @@ from polity_cli.services.maintenance.retry_loop import operation_deadline
 def test_a_holder_is_a_lock_unless_a_record_or_its_own_report_says_otherwise(
     simulated, monkeypatch, recorded, reported, kind
 ):
-    monkeypatch.setattr(holders, "read_reports", lambda *_, **__: {"n1": NodeReport(work=(reported,))})
+    monkeypatch.setattr(holder_kinds, "read_reports", lambda *_, **__: {"n1": NodeReport(work=(reported,))})
     session = simulated(3).session("n1")
-    assert kind_of_holder(session, "web", session.elect("web", leased=True).tenure, recorded) is kind
+    assert work_of_holder(session, "web", session.elect("web", leased=True).tenure, recorded) is kind
 
 
 @pytest.mark.parametrize("was_lock", [False, True])

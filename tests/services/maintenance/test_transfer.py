@@ -83,7 +83,7 @@ def test_the_request_for_a_disk_pin_protects_the_pause_that_it_has_replaced(clus
 def test_the_transfer_of_a_service_expires_but_is_not_logged_as_a_failover(cluster, options):
     n1 = cluster.session("n1")
     tenure, _ = transfer(cluster, **options)
-    assert tenure.is_leased
+    assert tenure.kind.expires
     assert move_of(*n1.tenures("db", limit=2)) is LoggedMove.TRANSFER
 
 
@@ -91,7 +91,7 @@ def test_the_transfer_of_a_service_expires_but_is_not_logged_as_a_failover(clust
 def test_an_elected_role_and_a_lock_without_a_waiter_move_permanently(cluster, is_lock):
     cluster.session("n1").elect("other", leased=is_lock)
     tenure, _ = transfer(cluster, role="other", force=is_lock)
-    assert (tenure.holder, tenure.is_leased) == ("n2", False)
+    assert (tenure.holder, tenure.kind.expires) == ("n2", False)
 
 
 def test_a_target_without_a_report_is_refused_only_if_it_ignores_pings(cluster, reports):

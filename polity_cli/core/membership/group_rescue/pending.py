@@ -119,10 +119,10 @@ def _roles_of_lost_nodes(lost: Mapping[str, Tenure]) -> Iterator[PendingStep]:
     for role, tenure in roles_in(lost).items():
         node = tenure.holder
         command = recall_command(role, tenure)
-        if not tenure.is_leased:
+        if not tenure.kind.expires:
             text = f"{node} still holds {role}. To free the role now, run `{command}`."
             yield PendingStep(PendingKind.LOST_HOLDER, text, node, role, command)
-        elif tenure.slot != tenure.after_slot:
+        elif tenure.has_used_slot:
             text = (
                 f"{role} (slot {tenure.slot}) was last seen running on {node}. If it did not finish, "
                 f"`polity status` shows how to repeat it. If it uses --no-take-over, first run `{command}`."

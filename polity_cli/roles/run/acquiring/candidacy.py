@@ -8,6 +8,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.operations.gate import is_crowded
+from polity_cli.core.operations.holder_kinds import is_held_by_election, may_expire
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.operations.starting_agents import RETRY_S
 from polity_cli.errors import Busy, FoundingRefused, LostElection, NoQuorum, SlotTaken
@@ -22,7 +23,7 @@ from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_er
 from polity_cli.roles.run.slots.slot_user import noted
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.takeover import HolderWatch, LeaseVerdict, gives_up_on, seems_alive
-from polity_cli.roles.run.use import check_no_election, is_held_by_election
+from polity_cli.roles.run.use import check_no_election
 from polity_cli.system.clock import Deadline
 
 
@@ -218,7 +219,7 @@ class Candidacy:
         if won is None:
             return None
         text = f"{session.node} is taking over {spec.role} from {held.holder}, whose lease has expired"
-        if held.slot != held.after_slot:  # the holder used a slot, which it does just before its command
+        if held.has_used_slot:
             text += "; " + ITS_COMMAND + f" for the slot {held.slot} was interrupted"
         self._frontend.report(text, is_urgent=True)
         return won
@@ -250,7 +251,7 @@ def _already_held_error(spec: RunSpec, taken: Tenure) -> LostElection:
 
 
 def _may_take_over(spec: RunSpec, held: Tenure) -> bool:
-    return spec.takes_over and held.is_of_a_run
+    return spec.takes_over and may_expire(held)
 
 
 def _may_leave_slot_free(spec: RunSpec, held: Tenure) -> bool:

@@ -168,7 +168,7 @@ def _prevent_take_over(session: Session, record: RunRecord, deadline: Deadline) 
     if not (record.is_plain_lock and record.term):
         return
     held = session.tenure_of(record.role, deadline=deadline)
-    if held.is_leased and (held.holder, held.term) == (session.node, record.term):
+    if held.kind.expires and (held.holder, held.term) == (session.node, record.term):
         session.transfer(
             record.role,
             session.node,

@@ -53,7 +53,7 @@ class Releaser:
             held.lock.note_release(held.spec.role, held.tenure.term)
         if ended.may_run_on:
             held.note_survivors()
-            if held.tenure.forbids_take_over and not _was_taken_away(ended):
+            if held.tenure.kind.forbids_take_over and not _was_taken_away(ended):
                 # A release would let the next holder start. The agent watches the remaining processes.
                 self._frontend.report(
                     f"{held.node} keeps {held.spec.role}, because its command may still be running",

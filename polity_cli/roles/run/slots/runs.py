@@ -223,7 +223,7 @@ def with_lease_expiry(
     leases = session.leases.latest(role, deadline=deadline)
     # A run records its lease before it uses its slot, so a lease that no voter has must have expired.
     # `lease_is_over` alone would miss a lease that a voter change did not copy individually.
-    has_no_running_lease = current.is_leased and not any(lease.left_s or lease.older_s for lease in leases)
+    has_no_running_lease = current.kind.expires and not any(lease.left_s or lease.older_s for lease in leases)
     if not has_no_running_lease and not lease_is_over(current, leases):
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:

@@ -7,6 +7,7 @@ from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.gate import Caller
+from polity_cli.core.operations.holder_kinds import may_be_elected
 from polity_cli.core.operations.seats import note_on_quorum, seats_to_request
 from polity_cli.errors import NotFounded, PolityError
 from polity_cli.roles.run.conflicts import all_seats_error, already_running_error, lost_election_error
@@ -65,7 +66,7 @@ class HolderQueries:
 
     def _check_no_election(self, session: Session, seats: Seats, tenure: Tenure) -> None:
         """Keep a lock from waiting for an election's role. The winner checks again, so once is enough."""
-        if tenure.may_be_elected and not self._is_known_lock:
+        if may_be_elected(tenure) and not self._is_known_lock:
             check_no_election(session, seats.spec, tenure)
             self._is_known_lock = True
 
@@ -82,7 +83,7 @@ class HolderQueries:
         self._check_no_election(session, seats, tenure)
         if tenure.holder == session.node:
             # A role without a lease, as after --keep, stays with the node when no run uses it.
-            is_in_use = tenure.is_leased or has_runner(
+            is_in_use = tenure.kind.expires or has_runner(
                 session.namespace, session.node, role, agent=own_address(session)
             )
             return already_running_error(session, role) if is_in_use else None

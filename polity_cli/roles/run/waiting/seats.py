@@ -21,6 +21,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.places import Place, RoleQueue
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.core.operations.direct_reads import is_agent_hung, is_patient
+from polity_cli.core.operations.holder_kinds import may_expire
 from polity_cli.core.operations.own_voter import ignoring_ledger
 from polity_cli.core.operations.seats import Seat, Seating, read_seats, seat_names
 from polity_cli.core.operations.waiters import has_heartbeats_here, has_local_queues, queue_of
@@ -324,7 +325,7 @@ class Seats:
             is_held_here = seat.is_held_by(self._node)
             if is_held_here and not self.position.here:
                 # The holder on this node may die, and a run with --keep exits without a notification.
-                times_s.append(now_s + (POLL_S if seat.last_held.is_leased else POLL_S / 2))
+                times_s.append(now_s + (POLL_S if seat.last_held.kind.expires else POLL_S / 2))
             if seat.is_in_doubt:  # the holder may renew
                 times_s.append(now_s + POLL_S)
             if seat.is_open:  # Serf may report that a waiter ahead has failed.
@@ -369,7 +370,7 @@ class Seats:
             return -inf  # the attempt finds out, or reports that the slot is used or paused
         if self._is_single_attempt:
             return -inf
-        if not (self.spec.takes_over and tenure.is_of_a_run):
+        if not (self.spec.takes_over and may_expire(tenure)):
             return inf
         return self._take_over_at_s(seat, tenure)
 
@@ -451,7 +452,7 @@ class Seats:
             return
         listed = read_seats(session, first.role, self.names, deadline).seats
         for seat, (_, _, tenure) in zip(others, listed[1:], strict=True):
-            if not (self.spec.takes_over and tenure.is_of_a_run):
+            if not (self.spec.takes_over and may_expire(tenure)):
                 seat.note_hint(RoleQueue(tenure))
             elif monotonic() >= seat.lease_until_s or (seat.hint and seat.hint.tenure != tenure):
                 seat.note_hint(queue_of(session, seat.role, deadline=deadline))

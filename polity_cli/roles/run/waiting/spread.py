@@ -187,7 +187,7 @@ class StandbyBalancer:
 
 def _is_standing_by(seats: Seats, queue: RoleQueue, node: str) -> bool:
     """Return whether a run on another node holds the role, and no failover is due."""
-    return queue.tenure.is_leased and queue.tenure.holder != node and not seats.all[0].is_open
+    return queue.tenure.kind.expires and queue.tenure.holder != node and not seats.all[0].is_open
 
 
 def _candidate_queues(

@@ -8,7 +8,7 @@ from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.places import RoleQueue, UnfitNote
-from polity_cli.core.consensus.tenure import LEASED, Tenure
+from polity_cli.core.consensus.tenure import Tenure, kind_of_claim
 from polity_cli.core.operations.seats import seat_names
 from polity_cli.core.operations.waiters import has_local_queues, queue_of
 from polity_cli.core.transport.port import ANSWER_S
@@ -137,15 +137,15 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         if hint is not None and hint.tenure.holder != session.node:
             return None
     tenure = session.tenure_of(seat, deadline=deadline)
-    if tenure.holder != session.node or tenure.slot != tenure.after_slot:
+    if tenure.holder != session.node or tenure.has_used_slot:
         return None
     if disk_pins.is_request(tenure):
         return tenure
     if not entry_of(tenure, 0, is_chosen=True).is_transfer:
         return None
-    was_held_by_run = tenure.after[ID_BYTES:].startswith(LEASED)
+    was_held_by_run = kind_of_claim(tenure.after[ID_BYTES:]).expires
     if not (needs_run or was_held_by_run):
         return None
-    if tenure.is_leased:  # Another run on this node may have won it, and still be waiting for its lease.
+    if tenure.kind.expires:  # Another run on this node may have won it, and still be waiting for its lease.
         return tenure if was_given(session, seat, tenure, deadline) else None
     return None if has_other_local_run(session, seat, tenure, deadline) else tenure

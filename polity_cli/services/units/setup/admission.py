@@ -272,7 +272,7 @@ def _check_holder_has_lock(session: Session, role: str, interruption: Stop, time
     deadline = Deadline(QUERY_TIMEOUT_S)  # a holder takes its lock just after its role
     while True:
         tenure = session.tenure_of(role, deadline=Deadline(timeout_s))
-        is_elsewhere = tenure.is_leased and tenure.holder != session.node
+        is_elsewhere = tenure.kind.expires and tenure.holder != session.node
         if not is_elsewhere or session.tenure_of(lock_of(role)).holder:
             return
         if not deadline.left_s() or interruption.wait(_POLL_S):

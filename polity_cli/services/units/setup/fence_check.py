@@ -21,7 +21,7 @@ def check_node_is_idle(session: Session, deadline: Deadline) -> None:
     if session.tenure_of(mark_of(session.node), deadline=deadline).is_vacant:
         raise StillWorking(f"the fence was not tested: {session.node} is not drained", hint=hint)
     tenures = read_active(session, deadline).values()
-    has_run = any(tenure.holder == session.node and tenure.is_leased for tenure in tenures)
+    has_run = any(tenure.holder == session.node and tenure.kind.expires for tenure in tenures)
     supervisors = map(state_of, ManagedService.all())
     if has_run or watchdog_owner.claims() or any(state.may_have_active_resources for state in supervisors):
         raise StillWorking(

@@ -15,9 +15,9 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.operations.holder_kinds import was_won_by_failover
 from polity_cli.core.operations.seats import seat_names
 from polity_cli.errors import PolityError
-from polity_cli.roles.failover.election import was_won_by_failover
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.roles.run.work_lock import node_with_work
 from polity_cli.services.units.managed_service import ManagedService

@@ -138,8 +138,10 @@ class WorkLockManager:
         assert self.renewals is not None
         held = self.renewals.held
         is_own = tenure.holder == held.node and tenure.term > held.tenure.term
-        is_after_pin = not (held.tenure.is_leased or held.tenure.is_pinned or self.renewals.holder.is_pinned)
-        return is_own and (not tenure.is_leased or (is_after_pin and self._node.fence.lapses))
+        is_after_pin = not (
+            held.tenure.kind.expires or held.tenure.is_pinned or self.renewals.holder.is_pinned
+        )
+        return is_own and (not tenure.kind.expires or (is_after_pin and self._node.fence.lapses))
 
     # Acquiring the lock
 

@@ -415,12 +415,12 @@ def contended_lock(order: Order, **fields) -> Script:
 
 @bug("K", contended_lock(drain_of("n0", 4.0), wait=False, wait_for_s=inf))
 def a_drain_takes_a_lock_for_a_service(patch: Patch) -> None:
-    patch.setattr(evacuation, "kind_of_holder", lambda *_: uses.Kind.SERVICE)
+    patch.setattr(evacuation, "work_of_holder", lambda *_: uses.Kind.SERVICE)
 
 
 @bug("K", contended_lock(pause_of(LOCK, 4.0), wait=False, wait_for_s=inf))
 def a_pause_takes_a_lock_for_a_service(patch: Patch) -> None:
-    patch.setattr(pause, "kind_of_holder", lambda *_: uses.Kind.SERVICE)
+    patch.setattr(pause, "work_of_holder", lambda *_: uses.Kind.SERVICE)
 
 
 @bug("K", contended_lock(pause_of(LOCK, 4.0), keep=True))

@@ -403,7 +403,7 @@ class ServiceSimulation(Simulation):
 
     def _unblock(self, session):
         lock = work_lock.blocking(session, ROLE, Deadline(5))
-        if lock and (lock.is_leased or not self.environment.net.is_up(lock.holder)):
+        if lock and (lock.kind.expires or not self.environment.net.is_up(lock.holder)):
             self._end_pin()
             unblocking.lift(session, ROLE, unblocking.BlockedWork(lock.holder, lock, None), Deadline(5))
 

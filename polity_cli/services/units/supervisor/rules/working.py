@@ -85,7 +85,7 @@ def running(state: RuleState, facts: Facts) -> Decision | Transition:
         line = LogLine(WARNING, f"stopping {facts.definition.text} while there is still a quorum: {why}")
         return ending.stop_work(state, facts, ending.FOR_QUORUM_SHUTDOWN, why, line)
     timers = deadlines.at_work(role, lock)
-    lacks_lease = facts.lock.lapses and not lock.tenure.is_leased
+    lacks_lease = facts.lock.lapses and not lock.tenure.kind.expires
     decision = _build_decision(state, facts, step, timers, is_settled=not lacks_lease).waking_by(
         timers.systemd_deadline_s
     )

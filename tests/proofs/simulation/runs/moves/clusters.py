@@ -203,7 +203,7 @@ class MoveSimulation(Simulation):
         found &= self._requested
         is_on_dead_node = lock.holder is not None and not self._net.is_up(lock.holder)
         may_block = self.scenario.fence == "manual" or Restriction.PIN in self._requested
-        if is_on_dead_node and may_block and not lock.is_leased:
+        if is_on_dead_node and may_block and not lock.kind.expires:
             found.add(Restriction.BLOCK)
         return found
 
