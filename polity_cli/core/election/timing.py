@@ -1,4 +1,4 @@
-"""The limits within which Serf's member list is evidence that a holder is gone."""
+"""Defines how long to observe or wait for a holder before its role goes to another node."""
 
 SETTLE_S = 5.0
 """How long Serf must show a live quorum before its member list is trusted.
@@ -10,4 +10,9 @@ MAX_BLIND_S = 4.5
 
 In a shorter gap, its node cannot have come back and failed again, because Serf needs five seconds to call a
 node failed.
+"""
+HEAD_START_S = 5.0
+"""How long the other nodes wait for the node that had a role last, when cron starts them all at once.
+
+It covers the spread of cron's starts and a slow election, and is short compared with a minute.
 """

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -165,6 +166,24 @@ def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
             runs = [started(stack, node, role, f"--config={tmp_path / node.name}", *line) for node in nodes]
             output = "".join(result_of(run, 60)[0] for run in runs)
         assert output == f"{nodes[numbers.index(min(numbers))].name}\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", [(), pytest.param(("--wait",), marks=pytest.mark.release)], ids=str)
+def test_a_job_stays_on_its_node_although_another_node_asks_first(cluster, wait):
+    n1, n2, _ = bootstrapped(cluster(3, voters="agent")).nodes
+    first, second = minutes_ago(2), minutes_ago(1)
+    line = (*wait, "--conflict-exit-code", "0", "--", "printenv", "POLITY_NODE")
+    with ExitStack() as stack:
+        assert result_of(started(stack, n1, "job", *first, *line), 60) == (f"{n1.name}\n", "", OK)
+        # Cron starts both at once. To decide the order, n2 stands still from when it has begun to wait.
+        n2.settings = replace(n2.settings, env={**n2.settings.env, "POLITY_LOG_LEVEL": "debug"})
+        early = started(stack, n2, "job", *second, *line)
+        assert any(f"giving {n1.name} a head start" in text for text in early.stderr)
+        early.send_signal(signal.SIGSTOP)
+        assert result_of(started(stack, n1, "job", *second, *line), 60) == (f"{n1.name}\n", "", OK)
+        early.send_signal(signal.SIGCONT)
+        assert result_of(early, 60)[::2] == ("", OK)
 
 
 @pytest.mark.slow

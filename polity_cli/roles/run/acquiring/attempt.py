@@ -21,6 +21,7 @@ from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import RunProgress
 from polity_cli.roles.run.takeover import first_lease_s
 from polity_cli.roles.run.waiting.eligibility import EligibilityChecks
+from polity_cli.roles.run.waiting.head_start import HeadStart
 from polity_cli.roles.run.waiting.seat_choice import SeatChooser
 from polity_cli.roles.run.waiting.waiter import Waiter
 from polity_cli.roles.run.work import RunWork
@@ -59,6 +60,7 @@ class RunParts(NamedTuple):
         waiter = Waiter(spec, client, frontend)
         checks = EligibilityChecks(spec, work, client, frontend, reporter, waiter, is_nested)
         catch_up = CatchUpCheck(spec)
+        head_start = HeadStart(spec, client, frontend.stop, waiter.limit)
         return RunParts(
             spec,
             work,
@@ -70,7 +72,7 @@ class RunParts(NamedTuple):
             waiter,
             checks,
             catch_up,
-            SeatChooser(spec, frontend, reporter, waiter, checks, catch_up),
+            SeatChooser(spec, frontend, reporter, waiter, checks, catch_up, head_start),
             LocalLock(frontend, waiter.limit),
             Candidacy(frontend),
             Releaser(spec, frontend, reporter, progress),

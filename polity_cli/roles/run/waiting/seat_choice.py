@@ -22,6 +22,7 @@ from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.roles.run.stages import ChosenSeat, RunProgress
 from polity_cli.roles.run.use import check_recorded_kind
 from polity_cli.roles.run.waiting.eligibility import EligibilityChecks
+from polity_cli.roles.run.waiting.head_start import HeadStart
 from polity_cli.roles.run.waiting.spread import priority_of
 from polity_cli.roles.run.waiting.unfit import UnfitStandby
 from polity_cli.roles.run.waiting.waiter import Waiter
@@ -39,6 +40,7 @@ class SeatChooser:
         waiter: Waiter,
         checks: EligibilityChecks,
         catch_up: CatchUpCheck,
+        head_start: HeadStart,
     ) -> None:
         self._spec = spec
         self._stop = frontend.stop
@@ -46,6 +48,7 @@ class SeatChooser:
         self._waiter = waiter
         self._checks = checks
         self._catch_up = catch_up
+        self._head_start = head_start
         self._unfit_standby = UnfitStandby(frontend)
 
     def choose(self, session: Session, settings: Settings, progress: RunProgress) -> ChosenSeat | None:
@@ -86,6 +89,7 @@ class SeatChooser:
         policy = settings.failover_of(spec.role)
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, spec.prefer, is_unfit=self._reporter.is_unfit)
+        self._head_start.give(session, spec, priority)
         check_node = partial(self._checks.while_waiting, session, spec, policy)
         try:
             seat = self._waiter.choose_seat(session, spec, priority, check_node)
