@@ -26,15 +26,18 @@ from polity_cli.core.consensus.messages import Leased, Register
 from polity_cli.core.consensus.places import Place, RoleQueue
 from polity_cli.core.consensus.quorum import QuorumRule
 from polity_cli.core.consensus.rollback import ROLLED_BACK, serial_entry
-from polity_cli.core.consensus.tenure import VOTER_LIST, Tenure
+from polity_cli.core.consensus.tenure import MANUAL, OTHER_USER, SURVIVORS, VOTER_LIST, Tenure
 from polity_cli.core.consensus.term_floor import floor_of
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.election.leases import lease_name
 from polity_cli.core.membership.absences import VoterMemory
 from polity_cli.core.membership.group_rescue.notes import NoteStore
 from polity_cli.core.voter.address_book import AddressBook
 from polity_cli.core.voter.schema import SCHEMA_VERSION
 from polity_cli.core.wire import codec, voter_list_codec
+from polity_cli.monitoring.reports.serf_setup import needs_token
 from polity_cli.roles.failover.service import lock_failover
 from polity_cli.roles.guard import state_file
 from polity_cli.roles.run import run_locks
@@ -333,6 +336,35 @@ def test_a_run_file_that_marks_its_work_as_a_lock_still_opens(tmp_path):
     (tmp_path / "polity@n1.5e8c9902207afaeb.run").write_text('{"role": "job", "term": 5, "lock": 1}')
     with contextlib.closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent="a:1")) as run:
         assert run.read() == ("job", 5)
+
+
+def test_a_run_file_of_a_plain_lock_is_read_as_before(tmp_path):
+    (tmp_path / "polity@n1.5e8c9902207afaeb.run").write_text(
+        '{"role": "job", "term": 5, "id": "a1", "sid": 70, "tick": 9, "scope": "b 4", "uid": 1000, '
+        '"left": 1, "plain": 1}'
+    )
+    with contextlib.closing(run_locks.lock_run(str(tmp_path), "polity", "n1", "job", agent="a:1")) as run:
+        record = run.record()
+    assert record.is_plain_lock
+    assert record.invocation == ("a1", 70, 9, "b 4", True, 1000)
+
+
+def test_the_locks_that_must_not_fail_over_have_their_former_marks():
+    assert [OTHER_USER, SURVIVORS, MANUAL] == [b"\xa7usr", b"\xa7kil", b"\xa7man"]
+
+
+def test_the_leases_and_the_record_of_an_election_have_their_former_names():
+    assert lease_name("job") == "polity:use: lease 5e8c9902207afaeb7120430c585a445f"
+    assert lease_name("job", "waiting") == "polity:use: waiting 5e8c9902207afaeb7120430c585a445f"
+    assert RoleUse(Kind.ELECTION, 2, lease_s=90).name("job") == "polity:use:5e8c9902207a election 2 90"
+
+
+def test_a_node_that_was_set_up_with_allow_no_token_still_needs_none(tmp_path):
+    settings = load_settings(config=os.devnull, environ={})
+    (tmp_path / "polity-node.json").write_text("{}")
+    assert needs_token(settings, str(tmp_path))
+    (tmp_path / "polity-no-token").touch()
+    assert not needs_token(settings, str(tmp_path))
 
 
 # What a supervisor hands over to the program that replaces it

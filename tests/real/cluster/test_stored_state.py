@@ -6,6 +6,10 @@ from contextlib import closing
 
 import pytest
 
+from polity_cli.core.client.local import tenure_in
+from polity_cli.core.consensus.tenure import MANUAL
+from polity_cli.core.consensus.uses import Kind, RoleUse, is_in_force
+from polity_cli.core.election.leases import lease_name
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.system.clock import boottime_s
 from tests.real.cluster.commands import NO, OK, ledger_files, ledger_of, start
@@ -16,6 +20,7 @@ from tests.support.forked_commands import run_on
 from tests.support.releases import (
     LATEST,
     RELEASES,
+    V0_13_0,
     exported,
     install,
 )
@@ -23,6 +28,8 @@ from tests.support.releases import (
 pytestmark = pytest.mark.slow
 WITH_USES = [*(pytest.param(release, marks=pytest.mark.release) for release in RELEASES[5:-1]), LATEST]
 """The first five snapshots record no uses of roles, and send no heartbeats."""
+SINCE_0_13 = RELEASES[RELEASES.index(V0_13_0) :]
+"""These releases have --service and election leases, and mark the locks that must not fail over."""
 PIDFD_OPEN = "import ctypes, os; os.pidfd_open = lambda pid, *_: ctypes.CDLL(None).syscall(434, pid, 0)"
 """The first snapshot needs this function, which some builds of Python lack."""
 
@@ -71,10 +78,10 @@ def test_holders_terms_reasons_and_slots_are_kept(node, upgrade):
 
 
 @pytest.mark.parametrize("release", WITH_USES)
-def test_role_usage_retries_drains_and_pauses_are_kept(node, upgrade):
+def test_role_usage_retries_drains_and_pauses_are_kept(node, upgrade, release):
     job = ("run", "backup", "--slot", line_of(10))
     do(node, *job, "--retries", "1", "--retry-delay", "0", "--", "false", code=1)
-    do(node, "run", "web", "--wait", "--lease", "20", "--", "true")
+    do(node, "run", "web", "--service" if release in SINCE_0_13 else "--wait", "--lease", "20", "--", "true")
     do(node, "pause", "web", "--reason", "migration")
     do(
         node, "drain", "--force", "--reason", "new kernel", code=NO
@@ -110,3 +117,25 @@ def test_a_lease_renewed_only_by_heartbeats_is_kept(node, upgrade, tmp_path):
     assert (holder, term) == ("n1", 1)
     assert ends_s >= killed_s + 6
     do(node, "run", "web", "--wait", "--", "true")
+
+
+@pytest.mark.parametrize("release", SINCE_0_13)
+def test_the_lease_of_an_election_is_kept(node, upgrade):
+    do(node, "elect", "poller", "--lease", "600")
+    upgrade()
+    with closing(Ledger.open(str(ledger_of(node)), node.name)) as ledger:
+        holder, term, left_s, _ = ledger.lease(lease_name("poller"))
+        assert is_in_force(tenure_in(ledger, RoleUse(Kind.ELECTION, lease_s=600).name("poller")))
+    assert (holder, term) == ("n1", 1)
+    assert left_s > 300
+    assert told(node, "elect", "poller", "--lease", "600")[1]["term"] == 1
+
+
+@pytest.mark.parametrize("release", SINCE_0_13)
+def test_a_lock_that_must_not_fail_over_keeps_its_mark(node, upgrade, tmp_path):
+    with running(node, "migrate", "--no-take-over", "--", *clock(tmp_path / "pid")):
+        pid_in(tmp_path / "pid")
+        upgrade()
+        with closing(Ledger.open(str(ledger_of(node)), node.name)) as ledger:
+            held = tenure_in(ledger, "migrate")
+    assert (held.holder, held.term, held.claim.startswith(MANUAL)) == ("n1", 1, True)

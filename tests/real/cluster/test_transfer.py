@@ -25,12 +25,12 @@ def test_standbys_of_the_latest_release_accept_a_move_and_take_over_when_one_exp
     install(n1, release)
     install(n2, release)
     with Workload(tmp_path, n3) as work, Polity(rpc_addr=n3.rpc_addr, state_dir=n3.state_dir) as polity:
-        work.serve(n1, "web", "--wait", "--lease", "10")
-        work.stand_by(n2, "web", "--wait", "--lease", "10")
+        work.serve(n1, "web", "--lease", "10")
+        work.stand_by(n2, "web", "--lease", "10")
         polity.run_transfer("web", "n2", wait_for_jobs=True, until_up=True, timeout_s=90).result()
         assert work.starts("web") == ["n1", "n2"]
 
-        work.stand_by(n1, "web", "--wait", "--lease", "10")
+        work.stand_by(n1, "web", "--lease", "10")
         code, answer = told(n3, "transfer", "web", "--to", "n3", "--force", "--wait-for-jobs")
         assert (code, answer["holder"]) == (0, "n3")
         assert "n3 is not a standby for web" in answer["warning"]

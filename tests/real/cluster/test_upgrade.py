@@ -4,15 +4,16 @@ import json
 import shutil
 import subprocess
 import sys
+import sysconfig
 from contextlib import ExitStack
 
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.real.cluster.waiters import waiting
-from tests.support.releases import LATEST, ROOT, exported, install, replace_package
+from tests.support.releases import LATEST, ROOT, exported, install, oldest_python, replace_package
 
-AGENT = 'PYTHONPATH=$(cat "$POLITY_STATE_DIR/../source") exec "$0" -m polity_cli agent'
+AGENT = 'exec sh "$POLITY_STATE_DIR/../polity" agent'
 
 
 @pytest.fixture
@@ -21,16 +22,21 @@ def earlier(tmp_path_factory):
     return exported(LATEST, tmp_path_factory.mktemp("earlier"))
 
 
+def write_program(folder, source, python):
+    """Write the script `polity`. Another Python borrows our libraries, which work without their C parts."""
+    path = f"{source}:{sysconfig.get_path('purelib')}"
+    cache = "" if python == sys.executable else f"PYTHONPYCACHEPREFIX={folder.parent}/cache"
+    (folder / "polity").write_text(f'{cache} PYTHONPATH={path} exec {python} -P -m polity_cli "$@"\n')
+
+
 class Cluster:
-    """Three nodes, each with the version that its file `source` names."""
+    """Three nodes, each with the version and the Python that its script `polity` names."""
 
-    def __init__(self, cluster, earlier):
+    def __init__(self, cluster):
         self.nodes = cluster.nodes
-        for node in self.nodes:
-            self.install(node, earlier)
 
-    def install(self, node, source):
-        (node.state_dir.parent / "source").write_text(str(source))
+    def upgrade(self, node):
+        write_program(node.state_dir.parent, ROOT, sys.executable)
         node.kill_voter()
         node.voter_log.write_text("")
         node.start_voter()
@@ -38,9 +44,8 @@ class Cluster:
 
     def ask(self, node, *words):
         """A command by the version of this node: its exit code and its JSON."""
-        env = {**node.env, "PYTHONPATH": (node.state_dir.parent / "source").read_text()}
-        command = [sys.executable, "-m", "polity_cli", *words, "--json"]
-        done = subprocess.run(command, env=env, cwd="/", capture_output=True, text=True, check=False)
+        command = ["sh", node.state_dir.parent / "polity", *words, "--json"]
+        done = subprocess.run(command, env=node.env, capture_output=True, text=True, check=False)
         return done.returncode, json.loads(done.stdout)
 
     def check_elections(self, role):
@@ -55,19 +60,19 @@ class Cluster:
 
 
 @pytest.mark.slow
-def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
-    for number in (1, 2, 3):
-        (tmp_path / f"n{number}").mkdir()
-        (tmp_path / f"n{number}" / "source").write_text(str(earlier))
-    command = ("sh", "-c", AGENT, sys.executable)
-    with DevCluster(3, voters="agent", agent_command=command, folder=tmp_path) as started:
-        cluster = Cluster(started, earlier)
+@pytest.mark.parametrize("python", ["oldest", "current"])
+def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, python, tmp_path):
+    for name in "n1", "n2", "n3":
+        (tmp_path / name).mkdir()
+        write_program(tmp_path / name, earlier, oldest_python() if python == "oldest" else sys.executable)
+    with DevCluster(3, voters="agent", agent_command=("sh", "-c", AGENT), folder=tmp_path) as started:
+        cluster = Cluster(started)
         first, second, _ = cluster.nodes
-        assert cluster.ask(first, "found", "--expect", "3", "--min-votes", "2")[0] == 0
+        assert cluster.ask(first, "found", "--expect", "3", "--min-votes", "2", "--wait")[0] == 0
         assert cluster.ask(first, "elect", "kept", "--reason", "before the upgrade")[0] == 0
         cluster.check_elections("step-0")
         for step, node in enumerate(cluster.nodes, 1):
-            cluster.install(node, ROOT)
+            cluster.upgrade(node)
             cluster.check_elections(f"step-{step}")
             # The voter list changes too, by either version.
             votes = str(2 + step % 2)

@@ -1,4 +1,4 @@
-"""`polity job add --catch-up` on three hosts with systemd, one of which has the latest release."""
+"""`polity job add --catch-up` on three hosts with systemd."""
 
 import json
 import time

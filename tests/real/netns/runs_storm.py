@@ -333,12 +333,10 @@ def runs_storm(
     env |= stallable(folder)
     releases = [exported(LATEST, folder)] if take_over else []
     bounds = ("--service", *SHORT_LEASE) if take_over else BOUNDS
-    # COMPAT: 0.12.0 has no --service, and infers it from --wait with a lease.
-    bounds_on = {OLD_NODE: BOUNDS, OLD_RUNS_NODE: SHORT_LEASE} if take_over else {}
     with (
         NetCluster(5, env=env, serf_config=hooks.SERF_CONFIG) as cluster,
         ExitStack() as disks,
-        SupervisedRuns(cluster, folder, POSTS, bounds, bounds_on=bounds_on) as runs,
+        SupervisedRuns(cluster, folder, POSTS, bounds) as runs,
     ):
         for node in cluster.nodes:
             disks.enter_context(small_disk(node))

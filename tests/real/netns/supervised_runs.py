@@ -100,7 +100,7 @@ class SupervisedRun:
 class SupervisedRuns:
     """`nodes_of` names the nodes for each role; `bounds` are options of `polity run`. A context manager.
 
-    `bounds_on` has other options for some nodes. Unless `guarded`, the commands only record that they run.
+    Unless `guarded`, the commands only record that they run.
     """
 
     def __init__(
@@ -110,7 +110,6 @@ class SupervisedRuns:
         nodes_of: Mapping[str, Sequence[str]],
         bounds: Sequence[str],
         *,
-        bounds_on: Mapping[str, Sequence[str]] | None = None,
         guarded: bool = True,
     ) -> None:
         self.cluster = cluster
@@ -120,10 +119,7 @@ class SupervisedRuns:
         for role, names in nodes_of.items():
             command = self._command(str(folder / f"{role}.term") if guarded else "")
             for name in names:
-                options = (bounds_on or {}).get(name, bounds)
-                self.add(
-                    SupervisedRun(cluster[name], role, ["run", role, "--wait", *options, "--", *command])
-                )
+                self.add(SupervisedRun(cluster[name], role, ["run", role, "--wait", *bounds, "--", *command]))
         self._paused: dict[str, float] = {}
         self._log: list[str] = []
 
