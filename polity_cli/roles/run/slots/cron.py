@@ -10,15 +10,19 @@ import os
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
+from functools import lru_cache
+from io import BytesIO
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
 
 from polity_cli.core.consensus.uses import RoleUse
 from polity_cli.errors import BadInput
-from polity_cli.roles.run.slots.time_zone import UTC_NAMES, ZONE_FILE
+from polity_cli.roles.run.slots.time_zone import UTC_NAMES, ZONE_FILE, ZONE_FOLDER
 from polity_cli.system.clock import time
 
+_MAX_ZONE_BYTES = 1 << 16
+"""Zone files have a few kilobytes, but CRON_TZ can name any file."""
 _FIELDS = {
     "minute": (0, 59),
     "hour": (0, 23),
@@ -217,13 +221,20 @@ def cron_zone() -> tzinfo:
 
 
 def zone_named(name: str) -> tzinfo | None:
-    """Return the zone of a `zone_name`, perhaps of another node, or None if this node does not know it."""
+    """Return the zone of a `zone_name`, perhaps of another node, or None if this node does not know it.
+
+    The rules come from the files that cron and systemd read. Python may have its own copy, which the
+    machine's updates do not reach.
+    """
     if name in UTC_NAMES:  # in a container, its file may have the host's zone
         return UTC
     if not name:
         return _system_zone()
+    path = f"{ZONE_FOLDER}/{name}"
+    if path != os.path.normpath(path):
+        return None
     try:
-        return ZoneInfo(name)
+        return _load_zone_file(path) if os.path.isdir(ZONE_FOLDER) else ZoneInfo(name)
     except ZoneInfoNotFoundError, OSError, ValueError:
         return None
 
@@ -298,4 +309,10 @@ def _is_valid(name: str, field: str) -> bool:
 
 def _load_zone_file(path: str) -> ZoneInfo:
     with open(path, "rb") as file:
-        return ZoneInfo.from_file(file)
+        return _parse_zone(file.read(_MAX_ZONE_BYTES))
+
+
+@lru_cache(maxsize=16)
+def _parse_zone(content: bytes) -> ZoneInfo:
+    """Parse a zone file. A cache by name would hide an update of tzdata from a running agent."""
+    return ZoneInfo.from_file(BytesIO(content))

@@ -2,6 +2,8 @@
 
 import itertools
 import re
+import shutil
+import zoneinfo
 from datetime import UTC, datetime, timedelta, tzinfo
 from zoneinfo import ZoneInfo
 
@@ -130,14 +132,30 @@ def test_a_schedule_without_slots_is_rejected_with_the_reason_and_a_hint(
 
 def test_cron_tz_sets_the_time_zone_and_an_unknown_zone_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CRON_TZ", ":Asia/Tokyo")
-    assert cron_zone() == ZoneInfo("Asia/Tokyo")
     assert slot_of("0 3 * * *").endswith("T18:00Z")
     monkeypatch.setenv("CRON_TZ", ":/usr/share/zoneinfo/Asia/Tokyo")
     assert slot_of("0 3 * * *").endswith("T18:00Z")
-    for name in ("Nowhere/At-All", "../etc/passwd", "Europe", "/etc/passwd", "/none"):
+    names = "Nowhere/At-All", "../zoneinfo/Asia/Tokyo", "Europe", "zone.tab"
+    for name in (*names, "/dev/zero", "/etc/passwd", "/none"):
         monkeypatch.setenv("CRON_TZ", name)
         with pytest.raises(BadInput, match=f"CRON_TZ={name} is not known"):
             cron_zone()
+
+
+def test_a_zone_has_the_rules_of_the_machine_and_follows_their_updates(monkeypatch, tmp_path):
+    python_folders = zoneinfo.TZPATH
+    monkeypatch.setattr(cron, "ZONE_FOLDER", str(tmp_path))
+    monkeypatch.setenv("CRON_TZ", "Japan")
+    for rules, slot in ("Asia/Tashkent", "T22:00Z"), ("Asia/Dhaka", "T21:00Z"):
+        shutil.copy(f"/usr/share/zoneinfo/{rules}", tmp_path / "Japan")
+        assert slot_of("0 3 * * *").endswith(slot)
+    assert cron.zone_named("Europe/Berlin") is None, "cron and systemd would not know it"
+    assert python_folders == zoneinfo.TZPATH
+
+
+def test_a_machine_without_zone_files_uses_those_of_python(monkeypatch, tmp_path):
+    monkeypatch.setattr(cron, "ZONE_FOLDER", str(tmp_path / "none"))
+    assert cron.zone_named("Europe/Berlin") is BERLIN
 
 
 def test_the_time_zone_is_that_of_the_machine_or_utc_whatever_tz_a_job_has(
