@@ -4,6 +4,7 @@ A URL often contains a secret, so no error includes a part of the URL or of the 
 it. Redirects are not followed, because the body would go to a server that the user did not name.
 """
 
+import os
 import ssl
 from collections.abc import Callable, Iterator, Mapping
 from concurrent import futures
@@ -15,6 +16,7 @@ from urllib.parse import unquote_to_bytes, urlsplit
 import requests
 from requests.adapters import HTTPAdapter
 from requests.utils import get_environ_proxies, select_proxy
+from urllib3.util import create_urllib3_context
 
 from polity_cli.roles.watch.sinks import DeliveryFailed, DeliveryStopped
 from polity_cli.system.clock import time
@@ -25,6 +27,8 @@ from polity_cli.version import __version__
 CONNECT_TIMEOUT_S = 5.0
 """Long enough for TCP to retransmit a lost SYN twice."""
 _MAX_UNFINISHED_REQUESTS = 4
+BUNDLES = "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"
+"""The machine's certificates on Debian, Red Hat and SUSE. A Python with its own OpenSSL looks elsewhere."""
 
 
 class HttpAnswer(NamedTuple):
@@ -36,13 +40,36 @@ class HttpAnswer(NamedTuple):
 
 
 class _MachineCertificates(HTTPAdapter):
-    """Trusts what OpenSSL trusts, instead of the list that comes with `requests`, which lacks private CAs."""
+    """Trusts what curl trusts. The lists that come with `requests` or with Python lack private CAs."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._context = create_urllib3_context()
+        # The strict checks reject a CA without a key usage, as `openssl req -x509` creates it.
+        self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
     def cert_verify(self, conn: Any, url: str, verify: bool | str, cert: Any) -> None:
+        """Load the certificates now, because urllib3 loads none for a proxy that has a context."""
         super().cert_verify(conn, url, verify, cert)  # type: ignore[no-untyped-call]
+        file, folder = conn.ca_certs, conn.ca_cert_dir
         if verify is True:  # otherwise it is the path in REQUESTS_CA_BUNDLE
             paths = ssl.get_default_verify_paths()
-            conn.ca_certs, conn.ca_cert_dir = paths.cafile, paths.capath
+            files = os.environ.get("SSL_CERT_FILE", ""), *BUNDLES
+            file, folder = next(filter(os.path.isfile, files), paths.cafile), paths.capath
+        if file or folder:
+            self._context.load_verify_locations(file, folder)
+        conn.ca_certs = conn.ca_cert_dir = None
+
+    def build_connection_pool_key_attributes(self, *args: Any, **options: Any) -> Any:
+        """Set the context for the receiver. One from `init_poolmanager` would not apply behind a proxy."""
+        host, pool = super().build_connection_pool_key_attributes(*args, **options)
+        return host, {**pool, "ssl_context": self._context}
+
+    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
+        """Set the context for a proxy that uses TLS itself."""
+        if proxy.lower().startswith("https://"):
+            options["proxy_ssl_context"] = self._context
+        return super().proxy_manager_for(proxy, **options)
 
 
 def post(

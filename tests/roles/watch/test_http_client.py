@@ -1,14 +1,20 @@
 """Webhooks and notifications trust the same certificates, use the same proxies, and give the same reasons."""
 
 import os
+import select
+import socket
+import socketserver
 import ssl
 import subprocess
+import threading
+from contextlib import contextmanager, suppress
 from importlib.util import find_spec
 
 import pytest
 
 from polity_cli.core.config.notify import NotifySettings
 from polity_cli.monitoring.notify.channel import Channel
+from polity_cli.roles.watch import http_client
 from polity_cli.roles.watch.sinks import DeliveryFailed
 from polity_cli.roles.watch.webhook import WebhookSink
 from polity_cli.system.stop import Stop
@@ -53,6 +59,76 @@ def test_a_certificate_is_trusted_once_the_machine_has_it(send, tmp_path, monkey
         monkeypatch.setenv(variable, str(tmp_path / path))
         send(url)
     assert len(server.requests) == 1
+
+
+@pytest.fixture
+def company(tmp_path, monkeypatch):
+    """Return a server's context whose CA has no key usage. The machine's last possible bundle has that CA."""
+    request = "openssl req -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes"
+    script = f"""{request} -x509 -subj /CN=company -keyout ca.key -out ca.crt &&
+        {request} -subj /CN=test -addext subjectAltName=IP:127.0.0.1 -keyout server.key |
+        openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy -out server.crt"""
+    subprocess.run(script, shell=True, cwd=tmp_path, check=True, capture_output=True)
+    monkeypatch.setattr(http_client, "BUNDLES", (str(tmp_path / "missing"), str(tmp_path / "ca.crt")))
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "server.crt", tmp_path / "server.key")
+    return context
+
+
+@contextmanager
+def tunnel(port, tls):
+    """Run a proxy that connects each client to this local port. Yields its own port and the requests."""
+    requests = []
+
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            with (
+                suppress(OSError),
+                tls.wrap_socket(self.request, server_side=True) if tls else self.request as client,
+                socket.create_connection(("127.0.0.1", port)) as server,
+            ):
+                requests.append(client.recv(65536).split()[0])
+                client.sendall(b"HTTP/1.1 200 OK\r\n\r\n")
+                while data := (source := select.select([client, server], [], [])[0][0]).recv(65536):
+                    (server if source is client else client).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as proxy:
+        proxy.daemon_threads = True
+        threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield proxy.server_address[1], requests
+        finally:
+            proxy.shutdown()
+
+
+def test_a_ca_in_the_machines_bundle_is_trusted_unless_a_variable_names_another(
+    send, company, tmp_path, monkeypatch
+):
+    private_certificate(tmp_path)
+    with receiver(tls=company) as server:
+        url = server.url.replace("http", "https")
+        send(url)
+        for variable in "SSL_CERT_FILE", "REQUESTS_CA_BUNDLE":
+            monkeypatch.setenv(variable, str(tmp_path / "certs/own.pem"))
+            with pytest.raises(DeliveryFailed, match="its certificate was rejected"):
+                send(url)
+            monkeypatch.setenv(variable, str(tmp_path / "ca.crt"))
+            send(url)
+    assert len(server.requests) == 3
+
+
+@pytest.mark.parametrize("scheme", ["http", "https"])
+def test_such_a_ca_is_trusted_behind_a_proxy_and_for_the_proxy_itself(send, company, monkeypatch, scheme):
+    with (
+        receiver(tls=company) as server,
+        tunnel(server.port, company if scheme == "https" else None) as (port, requests),
+    ):
+        monkeypatch.setenv("https_proxy", f"{scheme}://127.0.0.1:{port}")
+        send(server.url.replace("http", "https"))
+        monkeypatch.setattr(http_client, "BUNDLES", ())
+        with pytest.raises(DeliveryFailed, match="its certificate was rejected"):
+            send(server.url.replace("http", "https"))
+    assert (requests[0], len(server.requests)) == (b"CONNECT", 1)
 
 
 def test_a_certificate_for_another_name_is_the_reason(send, tmp_path, monkeypatch):
