@@ -84,6 +84,6 @@ def _installed_hook() -> str:
     if path is None:
         raise Unfit(
             f"polity-hook is not installed next to {sys.executable} or in the PATH",
-            hint=f"install polity into this environment: {sys.executable} -m pip install polity",
+            hint=f"run `{shlex.quote(sys.executable)} -m pip install .` in polity's source directory",
         )
     return shlex.quote(path)
