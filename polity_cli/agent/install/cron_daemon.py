@@ -6,15 +6,13 @@ from contextlib import suppress
 from glob import glob
 from pathlib import Path
 
-from polity_cli.agent.install.crontab import variables_in
 from polity_cli.core.config.paths import expand_home
 from polity_cli.errors import Unfit
 from polity_cli.serf.listener import account_name
+from polity_cli.services.jobs.environment import system_variables
 from polity_cli.system import systemd
 
 _DAEMONS = "cron", "crond", "cronie", "fcron"
-_PAM_FILES = "/etc/environment", "/etc/default/locale"
-"""The files whose variables cron gets from pam_env."""
 _DEFAULT_PATH = "/usr/bin:/bin"
 """That of Debian's cron. Others add to it, so a program that is found here is found there too."""
 
@@ -34,11 +32,7 @@ def is_cron_running() -> bool:
 
 def default_environment() -> dict[str, str]:
     """Return the variables of an entry in a crontab that sets none."""
-    environ: dict[str, str] = {}
-    for path in _PAM_FILES:
-        with suppress(OSError):
-            lines = Path(path).read_text(errors="replace").split("\n")
-            environ |= variables_in(line.removeprefix("export ") for line in lines)
+    environ = system_variables(inherited=())
     keeps_path = "PATH" in environ and "-P" in (_daemon_arguments() or ())  # as on Ubuntu
     return environ | {
         "PATH": environ["PATH"] if keeps_path else _DEFAULT_PATH,

@@ -13,6 +13,7 @@ from polity_cli.agent.restart import record_redirect, record_state_dir
 from polity_cli.core.config.settings import load
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.services.jobs import environment
 from tests.support.homes import add_ledger
 from tests.support.homes import config_files as config_files
 from tests.support.homes import home as home
@@ -184,13 +185,14 @@ def test_entries_that_would_start_different_agents_are_reported(node):
 
 @pytest.mark.parametrize(("daemon", "path"), [(["cron", "-f"], "/usr/bin:/bin"), (["cron", "-P"], "/pam")])
 def test_the_first_agent_gets_the_environment_of_cron(node, home, monkeypatch, daemon, path):
-    (home / "environment").write_text('PATH="/pam"\nexport LANG=C.UTF-8\nA=pam\n')
-    monkeypatch.setattr(cron_daemon, "_PAM_FILES", [home / "environment", home / "missing"])
+    (home / "environment").write_text('PATH="/pam"\nexport LANG=C.UTF-8 # a comment\nA=pam\n')
+    monkeypatch.setattr(environment, "FILES", [home / "environment", home / "missing"])
     monkeypatch.setattr(cron_daemon, "_daemon_arguments", lambda: daemon)
     node.crontab = "A=1\n@reboot B=$A SERF_RPC_AUTH=saved polity agent --detach\nC=1\n"
     environ = existing.find_installation(AgentCommand({}, {})).agent_environment()
     assert environ.keys() == {"PATH", "HOME", "LOGNAME", "SHELL", "LANG", "A", "B"}
     assert (environ["PATH"], environ["HOME"], environ["A"], environ["B"]) == (path, str(home), "1", "1")
+    assert environ["LANG"] == "C.UTF-8"
 
 
 def test_a_home_in_the_crontab_is_reported_with_a_line_that_restores_it(node, home):
