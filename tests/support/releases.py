@@ -59,6 +59,10 @@ def export(commit, folder):
         if not (_COMPILED / commit).exists():
             _compile(commit)
     subprocess.run(["cp", "-a", _COMPILED / commit / "polity_cli", folder], check=True)
+    # Tests run today's script `polity` with this package, and releases up to 0.13.0 lack its entry point.
+    entry_point = Path(folder, "polity_cli/cli/start.py")
+    if entry_point.parent.is_dir() and not entry_point.exists():
+        entry_point.write_text("from polity_cli.cli.main import main\n")
     return True
 
 
