@@ -39,7 +39,7 @@ def main() -> NoReturn:
     for stream in (sys.stdout, sys.stderr):
         if stream is not None:
             stream.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
-    _unset_coerced_locale()
+    _restore_locale_variable()
     process_exit.note_start()
     reraise_dropped_interruptions()
     try:
@@ -147,13 +147,16 @@ def _report_error(error: BaseException, args: list[str]) -> int:
     return report(failure(command, problem), as_json=as_json, code=code)
 
 
-def _unset_coerced_locale() -> None:
-    """Remove LC_CTYPE from the environment if Python has set it, so that child processes do not inherit it.
+def _restore_locale_variable() -> None:
+    """Give LC_CTYPE the value with which the process has started, so that child processes inherit that.
 
     Python sets LC_CTYPE to UTF-8 when it starts in the C locale, as under cron (PEP 538). Programs such as
     sed would then fail on bytes that are not valid UTF-8.
     """
     if "LC_CTYPE" in os.environ:
         with suppress(OSError), open("/proc/self/environ", "rb") as original:  # some containers have no /proc
-            if b"\0LC_CTYPE=" not in b"\0" + original.read():
+            _, is_set, rest = (b"\0" + original.read()).partition(b"\0LC_CTYPE=")
+            if is_set:
+                os.environb[b"LC_CTYPE"] = rest.partition(b"\0")[0]
+            else:
                 del os.environ["LC_CTYPE"]

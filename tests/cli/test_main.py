@@ -124,7 +124,9 @@ def test_a_broken_pipe_inside_a_command_does_not_exit_with_0(tmp_path):
     assert "Broken pipe" in answer_of(done)["error"]
 
 
-@pytest.mark.parametrize("given", [{}, {"LC_CTYPE": "C.UTF-8"}, {"LC_ALL": "C"}])
+@pytest.mark.parametrize(
+    "given", [{}, *({"LC_CTYPE": name} for name in ("C.UTF-8", "C", "POSIX", "xx_XX", "")), {"LC_ALL": "C"}]
+)
 def test_a_child_command_inherits_the_original_locale(tmp_path, given):
     guard = [
         sys.executable,
