@@ -4,7 +4,7 @@ import os
 import re
 import shlex
 import subprocess
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from string import Template
 from typing import NamedTuple
@@ -29,7 +29,7 @@ _ENTRY = re.compile(
     rf"""\s* (?P<schedule> @\w+ | (?:\S+\s+){{4}}\S+ ) \s+
     (?P<delay> (?: sleep \s+ \w+ \s* (?:;|&&) \s* )? )
     (?P<assignments> (?: \w+=(?:{_WORD})? \s+ )* )
-    (?: {_WORD} (?: \s+ -P )? \s+ -m \s+ polity_cli | {_WORD} ) \s+ agent
+    (?P<program> {_WORD} (?: \s+ -P )? \s+ -m \s+ polity_cli | {_WORD} ) \s+ agent
     (?P<arguments> (?: \s+ (?!\d>) {_WORD} )+ )
     (?P<after> (?: \s* [\d&]?>[>&]? \s* {_WORD} )* (?: \s* \| \s* logger (?: \s+ {_WORD} )* )?
         (?: \s+ \#.* )? )
@@ -47,13 +47,14 @@ class CronEntry(NamedTuple):
     """An entry that starts the agent.
 
     `delay`, `assignments` and `after` are the user's own parts of its command. `variables` are those that
-    `assignments` set.
+    `assignments` set. `program` is the shell's text for polity's path.
     """
 
     line: int
     schedule: str
     delay: str
     assignments: str
+    program: str
     command: AgentCommand
     after: str
     variables: dict[str, str]
@@ -71,7 +72,8 @@ class Crontab:
 
     def variables(self, line: int | None = None) -> dict[str, str]:
         """Return the variables that the crontab sets for a line, by default for a new one at its end."""
-        return variables_in(self._lines[:line])
+        matches = map(_VARIABLE.fullmatch, self._lines[:line])
+        return {match[1]: unquoted(match[2]) for match in matches if match}
 
     def without(self, entries: Sequence[CronEntry]) -> str:
         """Return the text without these entries."""
@@ -129,6 +131,7 @@ class Crontab:
                     schedule=" ".join(match["schedule"].split()),
                     delay=match["delay"],
                     assignments=others,
+                    program=match["program"].replace("\\%", "%"),
                     command=AgentCommand(options, environ),
                     after=match["after"],
                     variables=_assigned(others, variables),
@@ -163,11 +166,6 @@ def write_crontab(old: str, new: str) -> None:
     done = _run_crontab("-", os.fsencode(new))
     if done.returncode or read_crontab() == old:  # BusyBox exits with 0 if its directory is read-only
         raise Unfit(f"the crontab cannot be written: {_output_of(done)}")
-
-
-def variables_in(lines: Iterable[str]) -> dict[str, str]:
-    """Return the variables that these lines of a crontab set."""
-    return {match[1]: unquoted(match[2]) for match in map(_VARIABLE.fullmatch, lines) if match}
 
 
 def is_agent_entry(line: str) -> bool:

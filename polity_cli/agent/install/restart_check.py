@@ -1,46 +1,94 @@
 """Checks for `polity doctor` that cron or systemd would still start an installed agent after a reboot."""
 
-from collections.abc import Iterator
+import shlex
+import subprocess
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from glob import glob
 
-from polity_cli.agent.install.cron_daemon import is_cron_running
-from polity_cli.agent.install.crontab import Crontab, is_agent_entry, read_crontab
+from polity_cli.agent.install import unit
+from polity_cli.agent.install.cron_daemon import default_environment, is_cron_running
+from polity_cli.agent.install.crontab import CronEntry, Crontab, is_agent_entry, read_crontab
 from polity_cli.core.config.agent_records import INSTALLED, read_record, record_path, rpc_port
 from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.settings import Settings
-from polity_cli.doctor.finding import WARN, Finding
+from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.system import unit_files
 
+_PROBLEM = "nothing will start the agent after a crash or a reboot"
+_VERSION_WAIT_S = 10
+"""`polity --version` takes a fraction of a second. A slower one is not known to be broken."""
+
 
 def check_restart(settings: Settings) -> Iterator[Finding]:
-    """Warn if this user has installed the agent, and another tool has since removed what starts it."""
+    """Report if this user has installed the agent, and what starts it has since been removed or broken."""
     command = read_record(record_path(INSTALLED, settings.namespace, settings.rpc_addr))
-    if command and not enabled_unit(settings) and (cause := _why_cron_starts_no_agent(settings)):
-        yield Finding(
-            "restart",
-            WARN,
-            f"nothing will start the agent after a crash or a reboot: {cause}",
-            f"run `{command}`. If another tool writes your crontab, add the agent's entries there too",
-        )
+    if not command:
+        return
+    if agent_unit := enabled_unit(settings):
+        with suppress(ValueError):  # the unit is not ours
+            program, _ = unit.command_line_of(agent_unit.name)
+            yield from _check_program(shlex.join(program), {}, agent_unit.name, command)
+    else:
+        yield from _check_cron(settings, command)
 
 
-def _why_cron_starts_no_agent(settings: Settings) -> str:
+def _check_cron(settings: Settings, command: str) -> Iterator[Finding]:
     if not is_cron_running():
-        return "cron is not running, and no systemd unit is enabled"
+        yield _not_started("cron is not running, and no systemd unit is enabled", command)
+        return
     # Root may have taken the entries over.
     system_crontabs = map(unit_files.read, ("/etc/crontab", *glob("/etc/cron.d/*")))
     if any(is_agent_entry(line) for text in system_crontabs for line in text.split("\n")):
-        return ""
+        return
     try:
         text = read_crontab()
     except Unfit as error:
-        return str(error)
+        yield _not_started(str(error), command)
+        return
     try:
-        targets = [
-            (entry.command.namespace, rpc_port(entry.command.rpc_addr)) for entry in Crontab(text).entries
-        ]
+        crontab = Crontab(text)
+        entries = {entry.program: entry for entry in crontab.entries if _is_for(entry, settings)}
     except PolityError:
-        return ""  # an entry starts some agent, in a way that the user has written
-    has_entry = (settings.namespace, rpc_port(settings.rpc_addr)) in targets
-    return "" if has_entry else "your crontab has no entry for it"
+        return  # an entry starts some agent, in a way that the user has written
+    if not entries:
+        yield _not_started("your crontab has no entry for it", command)
+    for program, entry in entries.items():
+        variables = crontab.variables(entry.line) | entry.variables
+        yield from _check_program(program, variables, "your crontab", command)
+
+
+def _is_for(entry: CronEntry, settings: Settings) -> bool:
+    is_same_serf = rpc_port(entry.command.rpc_addr) == rpc_port(settings.rpc_addr)
+    return is_same_serf and entry.command.namespace == settings.namespace
+
+
+def _not_started(cause: str, command: str) -> Finding:
+    advice = f"run `{command}`. If another tool writes your crontab, add the agent's entries there too"
+    return Finding("restart", WARN, f"{_PROBLEM}: {cause}", advice)
+
+
+def _check_program(program: str, variables: Mapping[str, str], place: str, command: str) -> Iterator[Finding]:
+    """Run the program as cron would, because its file can outlast its Python or its modules."""
+    environ = default_environment() | dict(variables)
+    try:
+        done = subprocess.run(
+            [environ["SHELL"], "-c", f"{program} --version"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            cwd=environ["HOME"],
+            env=environ,
+            timeout=_VERSION_WAIT_S,
+        )
+    except OSError, subprocess.TimeoutExpired:
+        return
+    if done.returncode:
+        cause = done.stderr.strip().rpartition("\n")[2] or f"exit status {done.returncode}"
+        yield Finding(
+            "restart",
+            FAIL,
+            f"{_PROBLEM}: {place} runs {program}, but that program or its Python is gone or broken ({cause})",
+            f"run `{command}`, with a polity that is installed permanently, not in a cache",
+        )

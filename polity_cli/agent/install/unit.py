@@ -51,12 +51,21 @@ def installed_commands() -> list[AgentCommand]:
     """Return the commands of the units that `install_unit` has written for this user."""
     commands = []
     for name in sorted(glob("polity-agent*.service", root_dir=_folder())):
-        text = unit_files.read(f"{_folder()}/{name}")
-        if text.startswith(_HEADER) and (match := re.search(r"(?m)^ExecStart=(.*)", text)):
-            with suppress(ValueError):
-                words = unit_files.args_of(match[1])
-                commands.append(AgentCommand(parse_options(words[words.index("agent") + 1 :], "/"), {}))
+        with suppress(ValueError):
+            _, arguments = command_line_of(name)
+            commands.append(AgentCommand(parse_options(arguments, "/"), {}))
     return commands
+
+
+def command_line_of(name: str) -> tuple[list[str], list[str]]:
+    """Return the program and the arguments that `install_unit` has written in a unit. Raises ValueError."""
+    text = unit_files.read(f"{_folder()}/{name}")
+    match = re.search(r"(?m)^ExecStart=(.*)", text)
+    if not (match and text.startswith(_HEADER)):
+        raise ValueError(name)
+    words = unit_files.args_of(match[1])
+    position = words.index("agent")
+    return words[:position], words[position + 1 :]
 
 
 def is_installed(unit: AgentUnit) -> bool:

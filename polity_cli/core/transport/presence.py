@@ -11,6 +11,7 @@ import hashlib
 import json
 import os
 import socket
+import sys
 from collections.abc import Callable
 from contextlib import suppress
 
@@ -43,9 +44,14 @@ def serve_presence(listener: socket.socket, log: str | None, is_stopping: Callab
 
 
 def installation_id() -> str:
-    """Return a text that changes with every upgrade, even to another build of the same version."""
-    with suppress(OSError):  # an upgrade is replacing the file
-        return f"{version.__version__} {os.stat(version.__file__).st_mtime_ns}"
+    """Return a text that changes whenever polity or its Python is replaced or moved.
+
+    A process loads some modules late, so it needs the files with which it has started. The times tell builds
+    of one version apart. They are not enough, because uv keeps them when it installs the same files again.
+    """
+    with suppress(OSError):  # an upgrade is replacing a file
+        paths = map(os.path.realpath, (version.__file__, sys.executable))
+        return " ".join([version.__version__, *(f"{path} {os.stat(path).st_mtime_ns}" for path in paths)])
     return ""
 
 

@@ -136,6 +136,24 @@ def test_doctor_notices_that_nothing_would_restart_the_agent(site):
     assert restart_warning(host) is None
 
 
+def test_a_deleted_installation_is_noticed_and_its_agent_is_replaced(site):
+    """The copy differs from the host's installation only in its interpreter's path."""
+    (host,) = site.hosts
+    host.do("systemctl start cron")
+    copy = f"""
+        mkdir -p old/bin; cp /opt/polity/pyvenv.cfg old; ln -s /opt/polity/lib old
+        cp -p {os.path.realpath(sys.executable)} old/bin/python
+        sed '1s,.*,#!{HOME}/old/bin/python,' /opt/polity/bin/polity >old/bin/polity; chmod +x old/bin/polity
+    """
+    host.do(as_ops(f"{copy}\n{SERF_ENV} old/bin/{INSTALL}"))
+    assert restart_warning(host) is None
+    host.do(as_ops("rm old/bin/python"))
+    failure = restart_warning(host)
+    assert (failure["level"], f"{HOME}/old/bin/polity" in failure["text"]) == ("FAIL", True)
+    assert "restarted the agent" in host.do(as_ops(re.search("`(.*?)`", failure["advice"])[1]))
+    assert restart_warning(host) is None
+
+
 def test_an_agent_from_the_shell_is_replaced_by_one_with_the_environment_of_cron(site):
     (host,) = site.hosts
     host.do("systemctl start cron")
