@@ -44,6 +44,12 @@ _PUBLIC_OPTIONS = (
 
 Any other value is sent only as a hash, although guesses can be tested against it.
 """
+_VARIABLE_DIGITS = 2
+"""How many hexadecimal digits of the hash of an --env value are sent and compared.
+
+With 8 bits, one wrong password in 256 matches too. A match therefore confirms no guess, but an outdated
+password still shows almost always.
+"""
 
 
 class Origin(StrEnum):
@@ -375,10 +381,20 @@ def described(options: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
     return tuple(entries)
 
 
+def with_short_variable_hashes(entries: Iterable[str]) -> tuple[str, ...]:
+    """Shorten the hashes of the --env values among these results of `described`, for use in a report."""
+    shortened = []
+    for entry in entries:
+        name, _, value = entry.partition("=")
+        is_variable = name.partition(" ")[0] == "--env"
+        shortened.append(f"{name}={value[:_VARIABLE_DIGITS]} " if is_variable else entry)
+    return tuple(shortened)
+
+
 def options_of(work: WorkReport) -> dict[str, OptionValue]:
     """Undo `described`, as far as that is possible."""
     options = {}
-    for entry in work.options:
+    for entry in with_short_variable_hashes(work.options):  # COMPAT: 0.13.0 sends longer hashes
         name, _, value = entry.partition("=")
         digest, _, text = value.partition(" ")
         options[name] = OptionValue(digest, text)

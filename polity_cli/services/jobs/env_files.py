@@ -58,7 +58,7 @@ class EnvFile(NamedTuple):
 
 
 def hashes_of(assignments: Sequence[str]) -> tuple[str, ...]:
-    """Return the variables' entries in `WorkReport.options`. All versions must compute the same ones."""
+    """Return the variables' hashes, which a report shortens. All versions must compute the same ones."""
     by_name = {name: f"{name}={value}" for name, value in sorted(variables_in(assignments).items())}
     if len(by_name) > _MAX_VARIABLES:
         return described({"--env": list(by_name.values())})

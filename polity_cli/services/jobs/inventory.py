@@ -8,7 +8,7 @@ from polity_cli.core.config.installed import is_for_cluster
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.uses import Kind
-from polity_cli.core.wire.report import Origin, WorkReport, described, options_of
+from polity_cli.core.wire.report import Origin, WorkReport, described, options_of, with_short_variable_hashes
 from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.schedules import times_at
 from polity_cli.roles.run.slots.cron import zone_named
@@ -37,7 +37,7 @@ def report_of(job: JobDefinition) -> WorkReport:
         Kind.JOB,
         Origin.TIMER,
         command=command_digest(CommandSpec(job.argv)),
-        options=(*described(shared_options(job)), *_env_hashes(job)),
+        options=(*described(shared_options(job)), *with_short_variable_hashes(_env_hashes(job))),
         line=job.schedule.line,
         zone=job.schedule.zone,
         scheduled_at=job.since,

@@ -10,12 +10,13 @@ from pathlib import Path
 import pytest
 
 from polity_cli.core.config.settings import load
+from polity_cli.core.wire.report import with_short_variable_hashes
 from polity_cli.doctor.jobs import check_jobs
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.services.jobs import env_files, install, upgrade
 from polity_cli.services.jobs.crontab import crontab_line
 from polity_cli.services.jobs.definition import JobDefinition
-from polity_cli.services.jobs.inventory import added_jobs, problems_of
+from polity_cli.services.jobs.inventory import added_jobs, problems_of, report_of
 from polity_cli.services.jobs.schedule import Schedule
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.system import systemd
@@ -63,7 +64,9 @@ def test_add_neither_prints_the_values_nor_stores_them_in_public(node):
     node.add(*words)
     assert UNITS.definition().env == ENV[1:]
     assert public_files_with("s3cret", node) == []
-    assert public_files_with(reported()[-1].split("=")[1][:8], node) == [], "a hash allows guessing"
+    assert public_files_with(env_files.hashes_of(ENV)[-1].split("=")[1][:8], node) == [], (
+        "a hash allows guessing"
+    )
     assert node.add(*words) == []
 
 
@@ -124,6 +127,15 @@ def test_an_agent_that_cannot_read_the_values_reports_the_same_hashes(node, monk
     assert not [problem for problem, _ in problems_of(UNITS.definition()) if "timer" not in problem]
     code, script, said = node.polity("export")
     assert (code, b"--env PASSWORD " in script, "only root can export" in said) == (0, True, True)
+
+
+@pytest.mark.parametrize("others", [0, 40])
+def test_a_report_confirms_no_guess_at_a_password(node, others):
+    def options(password):
+        env = (f"PASSWORD={password}", *(f"V{number}=1" for number in range(others)))
+        return report_of(JOB._replace(env=env)).options
+
+    assert 200 < len(set(map(options, range(600)))) <= 256
 
 
 def test_lost_values_are_reported(node):
@@ -209,4 +221,4 @@ def test_a_job_of_a_release_keeps_its_values_and_hashes(node, tmp_path, commit):
     assert UNITS.definition().env == ENV
     assert upgrade.repair_jobs() is None
     assert (UNITS.definition().env, public_files_with("s3cret", node)) == (ENV, [])
-    assert not options or sorted(reported()) == sorted(options)
+    assert not options or sorted(reported()) == sorted(with_short_variable_hashes(options))
