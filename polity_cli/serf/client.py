@@ -61,9 +61,9 @@ class SerfClient:
     Args:
         addr: The RPC address as `HOST:PORT`, with an IPv6 address in brackets.
         auth_key: The agent's RPC token, if it requires one.
-        serf_user: The name or ID of the user that runs Serf. If set, the token is sent to a local process
-            only if it runs as that user, as root, or as the current user. By default, a process is rejected
-            only if the port is known to belong to another user.
+        serf_user: The name or ID of the user that runs Serf. The token is sent to a local process only if it
+            runs as that user, as root, or as the current user. By default, Serf's user is `serf`, or the user
+            of serf.service.
         connect_timeout_s: The timeout for connecting, the handshake and authentication. Name resolution may
             take longer, and each reply is allowed at least half of this time.
         timeout_s: The default timeout for each later call.

@@ -1,9 +1,7 @@
 """Decides whether it is safe to send the RPC token to the process at Serf's address.
 
 The token is sent in plain text, and Serf does not authenticate itself first. While Serf is down, any local
-user can listen on its port, so the client asks the kernel which user accepted the connection. Serf may run as
-an ordinary user. Without `serf_user`, such a user is therefore rejected only if the port is known to belong
-to someone else.
+user can listen on its port, so the client asks the kernel which user accepted the connection.
 """
 
 import errno
@@ -18,12 +16,6 @@ lazy from polity_cli.system import systemd
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import pwd
-
-_SYSTEM_USERS = range(1000)
-_NOBODY = 65534
-_SUBORDINATE_IDS = "/etc/subuid"
-_DYNAMIC_USERS = range(61184, 65520)
-"""The IDs of systemd's DynamicUser=."""
 
 # sock_diag(7). Unlike /proc/net/tcp, it stays quick on a machine with many connections.
 _NETLINK_SOCK_DIAG, _BY_FAMILY, _DUMP_REQUEST, _ERROR, _DONE = 4, 20, 0x301, 2, 3
@@ -41,8 +33,8 @@ _UNSUPPORTED_ERRNOS = (
     errno.EACCES,
 )
 """The errors of a kernel without sock_diag, and of a sandbox that forbids it."""
-_last_users: dict[str, int] = {}
-"""For each address, the UID of the process to which the token was last sent."""
+_units_users: set[int] = set()
+"""The UIDs that systemd has confirmed for serf.service, so that a reconnection does not depend on it."""
 
 
 def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> None:
@@ -56,51 +48,43 @@ def check_listener(sock: socket.socket, addr: str, serf_user: str | None) -> Non
 
 def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
     """Raise SerfUntrusted unless this user is trusted with the token. An unknown user (None) passes."""
-    if uid is None:
+    if uid is None or uid in (0, os.geteuid()):
         return
-    if uid in (0, os.geteuid()) or (_is_user(uid, serf_user) if serf_user else _may_be_serf(uid, addr)):
-        _last_users[addr] = uid
+    if _is_user(uid, serf_user) if serf_user else _is_trusted_by_default(uid):
         return
+    user = account_name(uid) or str(uid)
     raise SerfUntrusted(
-        f"not sending the Serf RPC token: the program at {addr} runs as the user "
-        f"{account_name(uid) or uid}, which is not trusted",
-        hint="run `ss -ltnp` to identify the program. If it is your Serf agent, set rpc_user in "
-        "polity.toml, or POLITY_RPC_USER, to that user. Otherwise stop it",
+        f"not sending the Serf RPC token: the program at {addr} runs as the user {user}, "
+        "which is not trusted",
+        hint=f'run `ss -ltnp` to identify the program. If it is your Serf agent, set rpc_user = "{user}" in '
+        "polity.toml, or POLITY_RPC_USER. Otherwise stop it",
     )
 
 
-def token_receiver(addr: str) -> str:
-    """Return the `serf_user` of the process that last got the token at `addr`, or "" if that is unknown."""
-    uid = _last_users.get(addr)
-    if uid is None or (uid != 0 and _is_unmapped_uid(uid)):
+def serf_user_for(uid: int) -> str:
+    """Return the `serf_user` that trusts this user from now on, or "" if the UID does not identify one."""
+    if uid != 0 and _is_unmapped_uid(uid):
         return ""
-    return account_name(uid) or ("" if uid in _DYNAMIC_USERS else str(uid))  # a dynamic ID may change
+    if name := account_name(uid):
+        return name
+    return "" if _is_units_user(uid) else str(uid)  # with DynamicUser=, the UID may change
 
 
-def _may_be_serf(uid: int, addr: str) -> bool:
-    if uid == _last_users.get(addr) or _is_system_uid(uid) or _is_unmapped_uid(uid) or _is_user(uid, "serf"):
-        return True
-    unit = systemd.find_unit("serf.service")
-    if unit is not None and _is_user(uid, unit.user):
-        return True
-    down_states = (systemd.SubState.AUTO_RESTART, systemd.SubState.FAILED)
-    is_unit_down = unit is not None and unit.state in down_states
-    return addr not in _last_users and not is_unit_down
+def _is_trusted_by_default(uid: int) -> bool:
+    return _is_user(uid, "serf") or _is_unmapped_uid(uid) or _is_units_user(uid)
+
+
+def _is_units_user(uid: int) -> bool:
+    """Return whether serf.service runs as this user, or is configured to."""
+    if uid not in _units_users:
+        unit = systemd.find_unit("serf.service")
+        if unit is not None and (uid == unit.uid or _is_user(uid, unit.user)):
+            _units_users.add(uid)
+    return uid in _units_users
 
 
 def _is_user(uid: int, user: str) -> bool:
     return bool(user) and (user == str(uid) or user == account_name(uid))
-
-
-def _is_system_uid(uid: int) -> bool:
-    """Return whether only root can start a process with this UID, as for system users and containers."""
-    if uid in _SYSTEM_USERS or uid in _DYNAMIC_USERS:
-        return True
-    return (
-        uid != _NOBODY
-        and not account_name(uid)
-        and all(owner in _SYSTEM_USERS for owner in _subuid_owners(uid))
-    )
 
 
 def _is_unmapped_uid(uid: int) -> bool:
@@ -118,16 +102,6 @@ def account_name(uid: int) -> str:
     with suppress(KeyError):
         return pwd.getpwuid(uid).pw_name
     return ""
-
-
-def _subuid_owners(uid: int) -> Iterator[int]:
-    """Yield the users who may start programs with this ID in a user namespace (subuid(5))."""
-    with suppress(OSError), open(_SUBORDINATE_IDS, errors="replace") as file:
-        for line in file:
-            with suppress(ValueError, KeyError):
-                owner, first, count = line.split(":")
-                if 0 <= uid - int(first) < int(count):
-                    yield int(owner) if owner.isdecimal() else pwd.getpwnam(owner).pw_uid
 
 
 def _peer_uid(sock: socket.socket) -> int | None:

@@ -47,6 +47,12 @@ def process_at(rpc_addr: str) -> Path | None:
     return None if rpc is None else _process_of(rpc)
 
 
+def listening_uid(rpc_addr: str) -> int | None:
+    """Return the ID of the user who listens at this address, or None if nobody does on this machine."""
+    rpc = _rpc_socket(rpc_addr)
+    return None if rpc is None else rpc.uid
+
+
 def running_agents() -> Iterator[Path]:
     """Yield the folder in /proc of each `serf agent` in this network namespace that this user may inspect."""
     for process in Path("/proc").glob("[0-9]*"):

@@ -15,7 +15,7 @@ from polity_cli.errors import Unfit
 from polity_cli.system.log import logger
 from polity_cli.system.waits import waiting_for
 
-_PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User")
+_PROPERTIES = ("LoadState", "SubState", "MainPID", "UnitFileState", "ExecStart", "User", "UID")
 _TIMEOUT_S = 120
 """The timeout for a command. It is longer than systemd itself waits for a unit to stop."""
 FOLDER = "/etc/systemd/system"
@@ -124,6 +124,8 @@ class Unit(NamedTuple):
     is_masked: bool
     command: str
     user: str
+    uid: int | None = None
+    """The ID of `user` while the service runs. With DynamicUser=, it may have no account."""
 
 
 def is_running() -> bool:
@@ -162,6 +164,7 @@ def find_unit(name: str) -> Unit | None:
                 is_masked=unit_state["LoadState"] == LoadState.MASKED,
                 command=unit_state["ExecStart"],
                 user=unit_state["User"],
+                uid=int(unit_state["UID"]) if unit_state["UID"].isdecimal() else None,
             )
     return None
 

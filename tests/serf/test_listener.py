@@ -23,21 +23,17 @@ from tests.serf.servers import LIMIT_S, Peer
 from tests.support.needs import demand
 
 KEY = "the token"
-USERS = {"root": 0, "www-data": 33, "dockremap": 110, "ann": 1000, "serf": 1001, "ops": 1002, "nobody": 65534}
+USERS = {"root": 0, "www-data": 33, "ann": 1000, "serf": 1001, "ops": 1002, "nobody": 65534}
 
 
 @pytest.fixture(autouse=True)
-def machine(monkeypatch, tmp_path):
-    """A machine with these users, whose unit waits to start Serf again as ops."""
+def unit(monkeypatch):
+    """A machine with these users, whose stopped serf.service runs as ops."""
     demand(None if os.geteuid() == 0 else "only root gives a socket to another user")
-    by_name = {name: SimpleNamespace(pw_name=name, pw_uid=uid) for name, uid in USERS.items()}
-    by_uid = {user.pw_uid: user for user in by_name.values()}
-    accounts = SimpleNamespace(getpwnam=by_name.__getitem__, getpwuid=by_uid.__getitem__)
-    monkeypatch.setattr(listener, "pwd", accounts)
-    (tmp_path / "subuid").write_text("ann:100000:65536\n\ndockremap:165536:65536\n1000:300000:1\n")
-    monkeypatch.setattr(listener, "_SUBORDINATE_IDS", str(tmp_path / "subuid"))
-    monkeypatch.setattr(listener, "_last_users", {})
-    unit = SimpleNamespace(user="ops", state="auto-restart")
+    by_uid = {uid: SimpleNamespace(pw_name=name) for name, uid in USERS.items()}
+    monkeypatch.setattr(listener, "pwd", SimpleNamespace(getpwuid=by_uid.__getitem__))
+    monkeypatch.setattr(listener, "_units_users", set())
+    unit = SimpleNamespace(user="ops", uid=None)
     monkeypatch.setattr(systemd, "find_unit", {"serf.service": unit}.get)
     return unit
 
@@ -69,34 +65,35 @@ def program(uid, bind="127.0.0.1", host="127.0.0.1", device=b""):
 
 
 def gets_token(uid, rpc_user="", **where):
-    listener._last_users.clear()  # the kernel may choose an earlier port again
     with program(uid, **where) as (addr, heard), suppress(SerfUntrusted):
         environ = {"SERF_RPC_ADDR": addr, "SERF_RPC_AUTH": KEY, "POLITY_RPC_USER": rpc_user}
         connect_to_serf(load(config=os.devnull, environ=environ)).close()
     return heard == [KEY]
 
 
-@pytest.mark.parametrize("uid", [1000, 65534, 100000, 165535, 300000])
-def test_another_user_gets_no_token(uid):
+@pytest.mark.parametrize("uid", [33, 1000, 10001, 61184, 65534, 100000])
+@pytest.mark.parametrize("has_unit", [True, False])
+def test_another_user_gets_no_token(monkeypatch, uid, has_unit):
+    if not has_unit:
+        monkeypatch.setattr(systemd, "find_unit", lambda _: None)
     assert not gets_token(uid)
 
 
-@pytest.mark.parametrize(
-    "uid",
-    [0, 33, 1001, 1002, 61184, 10001, 165536],
-    ids=["root", "system", "serf", "unit", "dynamic", "container", "remapped container"],
-)
-def test_serf_may_run_as_a_service(uid):
-    assert gets_token(uid)
+@pytest.mark.parametrize("user", ["root", "serf", "ops"])
+def test_serf_may_run_as_root_as_serf_or_as_the_user_of_its_unit(user):
+    assert gets_token(USERS[user])
 
 
-def test_an_ordinary_user_may_run_serf_but_not_take_the_place_of_a_known_serf(machine):
-    machine.state = "dead"
-    assert gets_token(1000)
-    for uid in (1000, 1000, 0):
-        listener.check_user(uid, "127.0.0.1:7373", None)
-    with pytest.raises(SerfUntrusted):
-        listener.check_user(1000, "127.0.0.1:7373", None)
+def test_the_dynamic_user_of_the_unit_is_trusted_but_its_id_is_not_saved(unit):
+    unit.uid = 61184
+    assert (gets_token(61184), gets_token(61185)) == (True, False)
+    assert list(map(listener.serf_user_for, (61184, 10001, 1002, 0))) == ["", "10001", "ops", "root"]
+
+
+def test_a_reconnection_does_not_depend_on_systemd(monkeypatch):
+    assert gets_token(USERS["ops"])
+    monkeypatch.setattr(systemd, "find_unit", lambda _: None)
+    assert gets_token(USERS["ops"])
 
 
 def test_serf_may_run_as_the_clients_user(monkeypatch):
@@ -126,7 +123,7 @@ def test_a_later_auth_is_checked_too():
     ):
         serf.auth(KEY)
     assert heard == []
-    assert "rpc_user" in raised.value.hint
+    assert 'rpc_user = "ann"' in raised.value.hint
 
 
 def test_a_follower_waits_for_the_real_serf():

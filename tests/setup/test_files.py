@@ -226,10 +226,16 @@ def test_serf_can_read_the_private_file(set_up, token, tmp_path, monkeypatch, si
         monkeypatch.setattr(machines.systemd, "find_unit", {"serf.service": unit}.get)
     elif sign == "process":
         as_user(monkeypatch, 54321)
+        trust(tmp_path, 54321)
     else:
         os.chown(tmp_path / "lib/keyring", 54321, -1)
     set_up()
     assert access(tmp_path / "polity-node.json") == (54321, 0, 0o600)
+
+
+def trust(folder, uid):
+    config = folder / "polity.toml"
+    config.write_text(f'rpc_user = "{uid}"\n{config.read_text() if config.exists() else ""}')
 
 
 def as_user(monkeypatch, uid):
@@ -243,14 +249,13 @@ def as_user(monkeypatch, uid):
 def test_the_voter_can_read_its_copy_of_the_token(set_up, token, tmp_path, monkeypatch, has_agent, owner):
     (tmp_path / "a.json").write_text('{"node_name": "n1", "rpc_auth": "secret"}')
     as_user(monkeypatch, 54321)
+    trust(tmp_path, 54321)
     set_up(has_agent=has_agent)
     assert access(tmp_path / "rpc-token") == (owner, 0, 0o600)
 
 
 def test_another_users_program_does_not_decide_where_the_token_goes(set_up, token, tmp_path, monkeypatch):
     token()
-    # An ordinary user may run Serf, so it is rejected only if the port is known to belong to another.
-    monkeypatch.setattr("polity_cli.serf.listener._last_users", {"127.0.0.1:7373": 0})
     as_user(monkeypatch, 65534)
     with pytest.raises(SerfUntrusted):
         set_up(name="n1")

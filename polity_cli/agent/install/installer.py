@@ -41,7 +41,6 @@ from polity_cli.core.transport.served_serf import own_member
 from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
 from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
-from polity_cli.serf.listener import token_receiver
 from polity_cli.serf.process import bound_host
 from polity_cli.system import locks
 from polity_cli.system.programs import own_program, which
@@ -66,8 +65,8 @@ def install(options: Options, report: Report) -> list[PolityError]:
         running = identify_agent(old)
         _check_replaceable(running, installed)
         plan = plan_installation(request, wanted, installed, running)
-        serf_status, serf_user, warnings = _ask_serf(plan.settings, old if running else None)
-        plan = with_serf_user(plan, installed, serf_user)
+        plan = with_serf_user(plan, installed)
+        serf_status, warnings = _ask_serf(plan.settings, old if running else None)
         words = [*own_program(), "agent", *arguments_of(plan.options), "--detach"]
         new_crontab = installed.crontab.with_agent(installed.entries, words)
 
@@ -182,8 +181,8 @@ def _check_replaceable(running: RunningAgent | None, installed: Installation) ->
         )
 
 
-def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, str, list[PolityError]]:
-    """Return a line about Serf, its user if it has accepted a token, and any warning.
+def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, list[PolityError]]:
+    """Return a line about Serf, and any warning.
 
     Raises SerfError if the settings are evidently wrong.
     """
@@ -202,7 +201,9 @@ def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, str, list[
                     hint="check --rpc-addr and SERF_RPC_ADDR",
                 ) from None
         hint = "the agent keeps trying. If the address is wrong, repeat this command with --rpc-addr"
-        return f"Serf does not answer: {error}; {hint}", "", []
+        if settings.rpc_auth and not settings.rpc_user:
+            hint += ". If Serf runs as another user, repeat this command once Serf is up"
+        return f"Serf does not answer: {error}; {hint}", []
 
     warnings: list[PolityError] = []
     hosts = filter(None, (me.addr, bound_host(settings.rpc_addr, me.port)))
@@ -215,7 +216,7 @@ def _ask_serf(settings: Settings, old: Settings | None) -> tuple[str, str, list[
                 "every node, and restart all Serf agents together",
             )
         )
-    return f"Serf answers at {settings.rpc_addr} as {me.name}", token_receiver(settings.rpc_addr), warnings
+    return f"Serf answers at {settings.rpc_addr} as {me.name}", warnings
 
 
 def _save(plan: InstallPlan, report: Report) -> bool:
@@ -232,6 +233,8 @@ def _save(plan: InstallPlan, report: Report) -> bool:
         report(f"saved Serf's RPC token in {change.token_file}")
     if change.values:
         report(f"saved {', '.join(change.values)} in {change.path}")
+    if user := change.values.get("rpc_user"):
+        report(f"Serf's user is saved as {user}, which polity trusts with the RPC token")
     if options := shell_line(arguments_of(plan.unsaved)):
         report(f"your other agents also read {change.path}, so your own cron entries need {options}")
     if not is_recorded:

@@ -2,7 +2,6 @@
 
 import os
 import pwd
-from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.agent.install.command import (
@@ -21,6 +20,8 @@ from polity_cli.core.config.settings import FEWEST_VOTERS, VARIABLES, Settings
 from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration
+from polity_cli.serf.listener import serf_user_for
+from polity_cli.serf.process import listening_uid
 
 _FIRST_OPTIONS = {"vote": "", "expect": str(FEWEST_VOTERS)}
 
@@ -91,15 +92,25 @@ def plan_installation(
     return InstallPlan(settings, options, change, unsaved, is_same_serf)
 
 
-def with_serf_user(plan: InstallPlan, installed: Installation, user: str) -> InstallPlan:
-    """Let the plan save `user` as `rpc_user`, unless that is set already or cannot be saved."""
-    in_cron = installed.in_cron
-    if not user or not plan.is_only_serf or plan.settings.rpc_user or in_cron.explicit("rpc_user"):
+def with_serf_user(plan: InstallPlan, installed: Installation) -> InstallPlan:
+    """Trust the running Serf with the token, and let the plan save its user as `rpc_user`.
+
+    The plan stays as it is if that setting exists, or cannot be saved. The agent could then not rely on it.
+    """
+    settings, in_cron = plan.settings, installed.in_cron
+    if not settings.rpc_auth or not plan.is_only_serf or settings.rpc_user or in_cron.explicit("rpc_user"):
         return plan
-    with suppress(BadConfiguration):
+    uid = listening_uid(settings.rpc_addr)
+    user = "" if uid is None else serf_user_for(uid)
+    if not user:
+        return plan
+    try:
         values = plan_change(in_cron, plan.change.values | {"rpc_user": user}).values
-        return plan._replace(change=plan.change._replace(values=values))
-    return plan
+    except BadConfiguration:
+        return plan
+    return plan._replace(
+        settings=settings._replace(rpc_user=user), change=plan.change._replace(values=values)
+    )
 
 
 def _options(

@@ -239,7 +239,7 @@ TABLES = {
 _DEFAULTS_IN_WORDS = {
     ("", "state_dir"): "that of your [installed agent](cluster.md#installing-the-agent); at first "
     "`/var/lib/polity` for root, otherwise `$XDG_STATE_HOME/polity`",
-    ("", "rpc_user"): "most local users are trusted",
+    ("", "rpc_user"): "`serf`, or the user of `serf.service`",
     ("", "watchdog_device"): "the first usable device",
     ("http", "listen"): "required",
     ("roles.NAME", "candidate"): "`false` if the table has only `priority`, `only_if` or `only_if_timeout`, "

@@ -46,7 +46,9 @@ def test_the_hook_votes_as_the_user_of_serf(host):
     assert "Serf requires an RPC token" in notes
 
     init = f"polity init --hook --expect 1 --rpc-addr {RPC_ADDR} --json"
-    (restart,) = json.loads(host.do(init))["by_hand"]
+    refusal = host.run(init)
+    assert (refusal.returncode, 'set rpc_user = "ops"' in refusal.stderr) == (7, True)
+    (restart,) = json.loads(host.do(f"POLITY_RPC_USER=ops {init}"))["by_hand"]
     host.do(f"kill $(cat {HOME}/serf.pid)")
     wait_for(lambda: host.run(f"kill -0 $(cat {HOME}/serf.pid)").returncode, 30, "Serf to exit")
     host.do(f"setsid -f >/dev/null 2>&1 {restart}")
@@ -69,3 +71,18 @@ def test_a_generated_cron_line_reaches_the_users_serf(host):
     )
     # The line does not run as root, because it reads a configuration file that belongs to ops.
     assert host.do(as_ops(host.run(as_ops(add)).stdout.partition(" ops ")[2])) == "ran\n"
+
+
+@pytest.mark.slow
+def test_an_installation_trusts_the_running_serf_once_and_names_its_user(host):
+    host.do("mkdir /var/root; sed -i '/^root:/s,:/root:,:/var/root:,' /etc/passwd")  # /root is the machine's
+    host.do("systemctl start cron")
+    install = f"HOME=/var/root {SERF_ENV} polity agent --install"
+    refusal = host.run(f"{SERF_ENV} polity members")
+    assert (refusal.returncode, "runs as the user ops" in refusal.stderr) == (7, True)
+
+    assert "Serf's user is saved as ops" in host.do(install)
+    assert "db1" in host.do("HOME=/var/root polity members")
+
+    host.do("sed -i s/ops/nobody/ $(grep -rl ^rpc_user /etc/polity /var/root)")
+    assert "runs as the user ops" in host.run(install).stderr
