@@ -28,7 +28,7 @@ from polity_cli.system import systemd
 def upgrade() -> int:
     """Switch this node to the installed version of polity, without stopping services.
 
-    Run this after `pip install --upgrade`, on one node at a time. The Debian package runs it for you. The
+    Run this after an upgrade with pip, on one node at a time. The Debian package runs it for you. The
     command reloads the supervisor process of each service, as `polity service reload` does, and then restarts
     `polity agent`. It also brings the units of existing jobs up to date.
     """
