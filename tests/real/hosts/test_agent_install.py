@@ -5,15 +5,13 @@ import os
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 
 import pytest
 
 from tests.real.hosts.hosts import set_up, wait_for
-from tests.real.hosts.machine import ROOT
+from tests.real.hosts.sources import offer_sources, upgrade_step
 from tests.real.hosts.users_serf import HOME, SERF_ENV, TOKEN, add_user, as_ops, start_serf
-from tests.support import releases
 from tests.support.needs import demand
 from tests.support.pages import blocks
 
@@ -283,25 +281,23 @@ def test_a_node_that_init_has_set_up_is_left_alone(site_of):
 
 @pytest.mark.release
 @pytest.mark.timeout(1200)
-def test_pipx_upgrades_the_previous_readmes_cluster_which_then_survives_a_power_cut(site_of, tmp_path):
+@pytest.mark.parametrize(("tool", "python"), [("pipx", "oldest"), ("pipx", "current"), ("uv", "oldest")])
+def test_the_previous_readmes_cluster_is_upgraded_and_then_survives_a_power_cut(site_of, tool, python):
     """db1 and db2 have cron. db3 has only systemd, and its agent was started by hand."""
     demand(None if shutil.which("pipx") else "pipx is not installed")
     site = site_of(3)
     db1, db2, db3 = site.hosts
-    site.shared.chmod(0o777)
-    old = tmp_path / "old.tar"
-    subprocess.run(["git", "archive", "--prefix=old/", "-o", old, releases.LATEST], cwd=ROOT, check=True)
-    for name, source in ("old", old), ("new", ROOT):
-        wheels = [sys.executable, "-m", "pip", "wheel", "-q", "-w", site.shared / name]
-        subprocess.run([*wheels, source, "pip", "setuptools", "wheel"], check=True)
-    python = f"PIPX_DEFAULT_PYTHON={os.path.realpath(sys.executable)}"  # the wheels are for this Python
-    pipx = python + " PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/{} pipx {} polity"
+    old_python = offer_sources(site, python)
+    install = {"pipx": "pipx install", "uv": "uv tool install"}[tool]
+    (upgrade,) = [line for line in upgrade_step("With pipx", r"\$ ") if install in line]
     detach = "polity agent --vote --expect 3 --detach"
     for host in site.hosts:
         add_user(host)
-        host.do("rm -r /opt/polity /usr/local/bin/polity")
         start_serf(host)
-        host.do(as_ops(pipx.format("old", "install")), timeout_s=400)
+        host.do(
+            as_ops(f"cp -r /run/shared/old source; cd source; {install} --python {old_python} ."),
+            timeout_s=400,
+        )
         host.do(as_ops(f"{SERF_ENV}\n{blocks('guides/elections', 'sh')[0]}"))
         host.do(as_ops(f"XDG_STATE_HOME=~/state {detach}"))
     election = "* * * * * ~/.local/bin/polity elect report --quiet --take-over && true\n"
@@ -314,8 +310,8 @@ def test_pipx_upgrades_the_previous_readmes_cluster_which_then_survives_a_power_
 
     for host in site.hosts:
         before = agents(host)
-        host.do(as_ops(pipx.format("new", "upgrade")), timeout_s=400)
-        assert "restarted the agent" in host.do(as_ops(INSTALL))
+        host.do(as_ops("rm -rf source; cp -r /run/shared/new source"))
+        assert "restarted the agent" in host.do(as_ops(f"cd source; {upgrade}"), timeout_s=400)
         assert agents(host) != before
         host.do(as_ops("polity voters --ready --wait --timeout 50"))
         assert "already running" in host.do(as_ops(INSTALL))

@@ -1,10 +1,7 @@
-"""The latest release is upgraded node by node, by Debian's package or pipx, and keeps working."""
+"""The latest release is upgraded node by node, by Debian's package, pip or pipx, and keeps working."""
 
-import os
 import shutil
 import socket
-import sys
-import tomllib
 from contextlib import ExitStack
 
 import pytest
@@ -14,18 +11,14 @@ from tests.real.hosts import fake_watchdog
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import set_up, wait_for
-from tests.real.hosts.machine import ROOT
-from tests.real.hosts.old_releases import INSTALLS_S, check_out_release, set_up_release
-from tests.real.hosts.package import run
+from tests.real.hosts.old_releases import INSTALLS_S, set_up_release
 from tests.real.hosts.services import install, pid, running, wait_until_standing_by
+from tests.real.hosts.sources import offer_sources, upgrade_step
 from tests.support.needs import demand
 from tests.support.releases import LATEST
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # the tests build and download packages
-PIPX = (
-    f"PIPX_DEFAULT_PYTHON={os.path.realpath(sys.executable)} "  # the wheels are for this Python
-    "PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/run/shared/wheels pipx"
-)
+PIPX = "export PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin"
 ADDRESS = "10.0.0.100"
 SERVER = """import socket
 client, _ = socket.create_server(("", 7000)).accept()
@@ -46,20 +39,27 @@ def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian,
 def test_a_service_a_job_and_a_lock_keep_running_with_pipx(site_of):
     demand(None if shutil.which("pipx") else "there is no `pipx` here; install Debian's package")
     site = site_of(3)
-    check_out_release(site.shared / "old")
-    (site.shared / "new").mkdir()
-    run("sh", "-c", f"git ls-files -z | xargs -0 cp --parents -t {site.shared / 'new'}")
-    # The hosts have no network. pipx itself needs the last three.
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    needed = *project["dependencies"], "hatchling", "pip", "setuptools", "wheel"
-    run(sys.executable, "-m", "pip", "download", "--quiet", "--dest", site.shared / "wheels", *needed)
+    old_python = offer_sources(site, "oldest")
     for host in site.hosts:
-        host.do("rm -r /usr/local/bin/polity /opt/polity; cp -r /run/shared/old /opt/source")
-        host.do(f"cd /opt/source; {PIPX} install .", timeout_s=INSTALLS_S)
+        host.do(f"{PIPX}; cd /run/shared/old; pipx install --python {old_python} .", timeout_s=INSTALLS_S)
     set_up(site)
-    update = "cd /; rm -r /opt/source; cp -r /run/shared/new /opt/source"
-    upgrade = f"{update}; {PIPX} upgrade polity; polity upgrade; polity voters --ready --wait"
+    step = upgrade_step("With pipx", r"\$ ")[0].replace("polity agent --install", "polity upgrade")
+    upgrade = f"{PIPX}; cd /run/shared/new; {step} && polity voters --ready --wait"
     check_upgrade(site, "/opt/pipx/venvs/polity/bin/python", upgrade)
+
+
+@pytest.mark.parametrize("python", ["oldest", "current"])
+def test_a_service_a_job_and_a_lock_keep_running_with_pip(site_of, python):
+    site = site_of(3)
+    old_python = offer_sources(site, python)
+    (first,) = [line for line in commands("docs/operations/install.md", "## Installing") if "venv" in line]
+    for host in site.hosts:
+        host.do(f"cd /run/shared/old; {first.replace('python3.15', old_python)}", timeout_s=INSTALLS_S)
+    set_up(site)
+    (step,) = upgrade_step("With pip", "# ")
+    check_upgrade(
+        site, "/opt/polity/bin/python", f"cd /run/shared/new; {step} && polity voters --ready --wait"
+    )
 
 
 def wait_until_fed(host):
