@@ -129,8 +129,9 @@ def _favoured_node(session: Session, last: SlotRun | None) -> str | None:
 
 
 def _is_won(spec: RunSpec, before: Tenure, queue: RoleQueue) -> bool:
+    """Return whether the slot is decided. Before it is used, a run with --wait would still join the queue."""
     has_new_holder = not queue.tenure.is_vacant and queue.tenure.term > before.term
-    return has_new_holder or spec.ends_in(queue.tenure)
+    return spec.ends_in(queue.tenure) or (has_new_holder and not spec.wait)
 
 
 def _outranks(priority: int, node: str, queue: RoleQueue) -> bool:
