@@ -11,6 +11,7 @@ from itertools import accumulate, chain, zip_longest
 from statistics import mean
 
 from tests.bench.autoscaling import measure_growth, measure_joins, measure_scale_out
+from tests.bench.fleet_job import measure_job
 from tests.bench.group_start import SIZES, measure_group_start
 from tests.bench.nodes import VOTERS, await_calm, fleet, wait
 from tests.real.cluster.commands import NO, OK, ask
@@ -19,7 +20,7 @@ from tests.support.releases import ROOT
 
 DEFAULT_PART = "together"
 _README_PARTS = (DEFAULT_PART, "readme", "joins", "scale-out")
-PARTS = ("cost", "takeover", "cron", "dead-holder", "poller", "seats", "start", *_README_PARTS)
+PARTS = ("cost", "takeover", "cron", "job", "dead-holder", "poller", "seats", "start", *_README_PARTS)
 FEWEST_NODES = 10
 _SIZES = (FEWEST_NODES, 50, 100)
 _LEASE_S = 3
@@ -67,6 +68,8 @@ def measure_fleet(report, size, parts, is_quick):
             nodes.sync_members()
         if "cron" in parts:
             _measure_cron(report, nodes, 2 if is_quick else 3)
+        if "job" in parts:
+            measure_job(report, nodes, 2 if is_quick else 5)
         if "dead-holder" in parts:
             _measure_dead_holder(report, nodes)
         if "poller" in parts:
@@ -205,12 +208,12 @@ def _measure_dead_holder(report, nodes):
 
 
 def _measure_poller(report, nodes, is_quick):
-    """All nodes run the README's poller once a minute, until the holder stops although its node is alive.
+    """All nodes run the README's election once a minute, until the holder stops although its node is alive.
 
     If it `is_quick`, the interval and the lease are a sixth of those.
     """
-    command, lease_s = re.search(
-        r"polity (elect poller .*--lease) (\d+)", (ROOT / "README.md").read_text()
+    command, role, lease_s = re.search(
+        r"polity (elect (\S+) .*--lease) (\d+)", (ROOT / "README.md").read_text()
     ).groups()
     scale = 6 if is_quick else 1
     arguments = *command.split(), str(int(lease_s) // scale)
@@ -236,7 +239,7 @@ def _measure_poller(report, nodes, is_quick):
         detail += f"; {nodes.queries() - queries} Serf queries"
         what = f"{len(nodes.nodes)} nodes, poller, {state}: wrong results"
         report.at_most(what, abs(len(wins) - winners) + errors, 0, "", detail)
-        terms.append(ask(holder, "who", "poller").data["term"])
+        terms.append(ask(holder, "who", role).data["term"])
     moves = len(set(terms)) - 1
     report.at_most(
         f"{len(nodes.nodes)} nodes, poller: needless failovers", moves - 1, 0, "", f"terms {terms}"
