@@ -32,8 +32,7 @@ from polity_cli.roles.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, time, utc
 
 SHARED_ROLE_HINT = Hint(
-    "a role runs only one command per scheduled time: give this job a role of its own, or schedule it a "
-    "minute later with --wait",
+    "a role runs only one command per scheduled time: give this job a role of its own",
     for_library="a role uses each slot once: give this work a role of its own",
 )
 RETRY_ID_ADVICE = "To try again, use a later ID"
