@@ -1,11 +1,16 @@
 """Checks the jobs that `polity job add` has set up on this node."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from polity_cli.doctor.finding import OK, WARN, Finding
-from polity_cli.errors import BadInput
+from polity_cli.errors import BadInput, PolityError
+from polity_cli.roles.run.slots.cron import times_of
+from polity_cli.services.jobs.cron_daemon import is_cron_running, why_broken
+from polity_cli.services.jobs.cron_entries import entries_in
+from polity_cli.services.jobs.crontab import CrontabText, read_crontab
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import problems_of
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
 from polity_cli.system.clock import time
@@ -13,6 +18,11 @@ from polity_cli.system.unit_files import read
 
 
 def check_jobs() -> Iterator[Finding]:
+    yield from _check_timers()
+    yield from _check_cron_entries()
+
+
+def _check_timers() -> Iterator[Finding]:
     for units in JobUnits.all() if systemd.is_running() else ():
         add_again_hint = (
             f"run `polity job add` again; `systemctl cat {units.service}` shows the current options"
@@ -31,10 +41,40 @@ def check_jobs() -> Iterator[Finding]:
         ]
         if job.has_values_in_unit:
             problems.append(("every user can read its --env values", "run `polity upgrade`"))
-        for problem, advice in problems:
-            yield Finding("jobs", WARN, f"the job {job.role}: {problem}", advice)
-        if not problems:
-            yield Finding("jobs", OK, f"{job.role} runs at {job.schedule}")
+        yield from _findings(job, problems)
+
+
+def _check_cron_entries() -> Iterator[Finding]:
+    for file in JobFile.all():
+        if job := file.definition():
+            yield from _findings(job, [*_entry_problems(file, job), *problems_of(job)])
+        else:
+            yield Finding("jobs", WARN, f"{file.path} is damaged", "run `polity job add` again")
+
+
+def _findings(job: JobDefinition, problems: Sequence[tuple[str, str]]) -> Iterator[Finding]:
+    for problem, advice in problems:
+        yield Finding("jobs", WARN, f"the job {job.role}: {problem}", advice)
+    if not problems:
+        yield Finding("jobs", OK, f"{job.role} runs at {job.schedule}")
+
+
+def _entry_problems(file: JobFile, job: JobDefinition) -> Iterator[tuple[str, str]]:
+    add_again = "run `polity job add` again; `polity export` shows the current options"
+    if not is_cron_running():
+        yield "cron is not running", "start cron"
+    try:
+        crontab = CrontabText(read_crontab())
+        entries = entries_in(crontab, file.name)
+        if not entries:
+            yield "your crontab has no entry for it", add_again
+        for number, entry in entries.items():
+            if times_of(entry["schedule"]) != times_of(job.schedule.line):
+                yield f"line {number + 1} of your crontab has another schedule", add_again
+            if cause := why_broken(entry["program"].replace("\\%", "%"), crontab.variables(number)):
+                yield f"the polity in line {number + 1} of your crontab does not start ({cause})", add_again
+    except PolityError as error:
+        yield str(error), error.hint or "check your crontab with `crontab -l`"
 
 
 def _schedule_problems(units: JobUnits, job: JobDefinition) -> Iterator[str]:

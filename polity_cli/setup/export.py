@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.services.jobs.definition import options_in
 from polity_cli.services.jobs.environment import VALUE_PREFIX
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.stored import stored_jobs
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 
 _SCRIPT_START = """\
@@ -51,11 +51,8 @@ def add_commands() -> Iterator[AddCommand]:
             yield AddCommand(
                 service.definition().role, ["polity", *command.add_args()], options_in(command.options)
             )
-    for units in JobUnits.all():
-        if job := units.definition():
-            yield AddCommand(
-                job.role, ["polity", *job.add_args(hides_values=True)], job.options, job.variables
-            )
+    for job in stored_jobs():
+        yield AddCommand(job.role, ["polity", *job.add_args(hides_values=True)], job.options, job.variables)
 
 
 def script(additions: Sequence[AddCommand], not_carried: Sequence[str]) -> str:

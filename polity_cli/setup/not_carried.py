@@ -16,6 +16,7 @@ from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.serf.config import read_serf_config
 from polity_cli.services.jobs.definition import LOCATION, JobDefinition
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.setup.export import AddCommand
@@ -56,6 +57,9 @@ def _without_add_command() -> Iterator[str]:
     for units in JobUnits.all():
         if units.definition() is None:
             yield f"{path_of(units.service)}: `polity job add` did not write it, or it cannot be read"
+    for file in JobFile.all():
+        if file.definition() is None:
+            yield f"{file.path}: `polity job add` did not write it, or it cannot be read"
 
 
 def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
@@ -134,7 +138,7 @@ def _settings_in(unit_text: str) -> set[str]:
 
 
 def _files_for_jobs() -> Iterator[str]:
-    if JobUnits.all():
+    if JobUnits.all() or JobFile.all():
         for path in _expand_globs(_READ_BY_JOBS):
             if _SETTING.search(read(path)):
                 yield f"{path}: settings that apply to jobs"

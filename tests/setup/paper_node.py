@@ -14,7 +14,7 @@ from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
 from polity_cli.core.wire.report import described
 from polity_cli.errors import SerfError
-from polity_cli.services.jobs import install, on_calendar
+from polity_cli.services.jobs import install, on_calendar, scheduler
 from polity_cli.services.jobs.inventory import report_of
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units import managed_service
@@ -104,6 +104,8 @@ def paper_node(root: Path):
         patch.setattr(systemd, "FALLBACK_UNIT_FOLDER", str(root / "lasting"))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)
+        patch.setattr(scheduler, "uses_crontab", lambda _: False)
+        patch.setattr(scheduler, "ask_presence", lambda _: None)
         patch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
         patch.setattr(address_conflicts, "check_here", lambda _: None)
         patch.setattr(watchdog, "check_trusted", lambda: None)

@@ -7,8 +7,7 @@ from typing import NamedTuple
 
 from polity_cli.agent.install import unit
 from polity_cli.agent.install.command import AgentCommand, Options, polity_variables
-from polity_cli.agent.install.cron_daemon import default_environment
-from polity_cli.agent.install.crontab import CronEntry, Crontab, read_crontab
+from polity_cli.agent.install.crontab import CronEntry, Crontab
 from polity_cli.agent.restart import redirect_of
 from polity_cli.core.config.agent_records import has_ledger, rpc_port
 from polity_cli.core.config.agent_units import enabled_unit
@@ -16,6 +15,8 @@ from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.settings import load
 from polity_cli.errors import BadConfiguration, BadInput, Unfit
 from polity_cli.serf.config import read_serf_config
+from polity_cli.services.jobs.cron_daemon import default_environment
+from polity_cli.services.jobs.crontab import read_crontab
 
 
 class Installation(NamedTuple):

@@ -6,8 +6,8 @@ step can be repeated, so a second call completes an interrupted one.
 
 import os
 import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable
+from contextlib import closing, suppress
 from ipaddress import ip_address
 
 from polity_cli.agent.install import unit
@@ -20,8 +20,6 @@ from polity_cli.agent.install.command import (
     polity_variables,
     with_absolute_paths,
 )
-from polity_cli.agent.install.cron_daemon import is_cron_running
-from polity_cli.agent.install.crontab import CronUnavailable, write_crontab
 from polity_cli.agent.install.existing import Installation, find_installation, other_setup
 from polity_cli.agent.install.plan import InstallPlan, plan_installation, wanted_command, with_serf_user
 from polity_cli.agent.install.saved_settings import apply_change, cannot_save
@@ -42,20 +40,21 @@ from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, sto
 from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
 from polity_cli.serf.process import bound_host
-from polity_cli.system import locks
+from polity_cli.services.jobs.cron_daemon import is_cron_running
+from polity_cli.services.jobs.crontab import CronUnavailable, editing, write_crontab
+from polity_cli.services.jobs.inventory import belongs_to
+from polity_cli.services.jobs.stored import stored_jobs
 from polity_cli.system.programs import own_program, which
 from polity_cli.system.waits import waiting_for
 
 type Report = Callable[[str], object]
 """Shows a line to the user."""
-_LOCK_WAIT_S = 120.0
-"""Another call may have to wait for an agent to stop, and for the next one to start."""
 
 
 def install(options: Options, report: Report) -> list[PolityError]:
     """Install and start the agent with these options, and return the warnings. Raises PolityError."""
     request = _request(options)
-    with _one_at_a_time():
+    with editing():
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
         if setup := other_setup(wanted):
@@ -91,7 +90,7 @@ def install(options: Options, report: Report) -> list[PolityError]:
 def uninstall(options: Options, report: Report) -> None:
     """Remove the cron entries or the unit, and stop the agent. Raises PolityError."""
     request = _request(options)
-    with _one_at_a_time():
+    with editing():
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
         if not installed.commands and (setup := other_setup(wanted)):
@@ -115,6 +114,7 @@ def uninstall(options: Options, report: Report) -> None:
             report(f"stopped and removed the systemd unit {agent_unit.name}")
         with suppress(OSError):
             record_installation(settings, "")
+        _report_jobs(settings, report)
         is_left_to_unit = installed.commands and other_setup(wanted)
         running = identify_agent(settings)
         if running and _is_another_users(running):  # whose own crontab would start it again
@@ -140,19 +140,6 @@ class NotInstalled(Unfit):
 
 def _request(options: Options) -> AgentCommand:
     return AgentCommand(with_absolute_paths(options, os.getcwd()), polity_variables(os.environ))
-
-
-@contextmanager
-def _one_at_a_time() -> Iterator[None]:
-    """Lock the home directory, which leaves no file behind. Some network file systems cannot do that."""
-    lock = None
-    with suppress(OSError), waiting_for("another `polity agent --install`"):
-        lock = locks.acquire(expand_home("~"), _LOCK_WAIT_S, flags=os.O_RDONLY)
-    try:
-        yield
-    finally:
-        if lock is not None:
-            os.close(lock)
 
 
 def _installed_settings(installed: Installation, wanted: Settings) -> Settings:
@@ -343,6 +330,11 @@ def _report_start(settings: Settings, agent_unit: AgentUnit | None, verb: str, r
         raise Unfit("the agent is installed, but has exited", hint="run `polity doctor`")
     log = f"`{agent_unit.journalctl()}` shows its log" if agent_unit else f"it logs to {agent.log}"
     report(f"{verb} the agent as {agent.process}; {log}")
+
+
+def _report_jobs(settings: Settings, report: Report) -> None:
+    if roles := [job.role for job in stored_jobs() if belongs_to(job, settings)]:
+        report(f"these jobs remain on this node: {', '.join(roles)}; remove each with `polity job remove`")
 
 
 def _report_vote_and_roles(settings: Settings, report: Report) -> None:

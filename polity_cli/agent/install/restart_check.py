@@ -1,24 +1,22 @@
 """Checks for `polity doctor` that cron or systemd would still start an installed agent after a reboot."""
 
 import shlex
-import subprocess
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from glob import glob
 
 from polity_cli.agent.install import unit
-from polity_cli.agent.install.cron_daemon import default_environment, is_cron_running
-from polity_cli.agent.install.crontab import CronEntry, Crontab, is_agent_entry, read_crontab
+from polity_cli.agent.install.crontab import CronEntry, Crontab, is_agent_entry
 from polity_cli.core.config.agent_records import INSTALLED, read_record, record_path, rpc_port
 from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.settings import Settings
 from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.services.jobs.cron_daemon import is_cron_running, why_broken
+from polity_cli.services.jobs.crontab import read_crontab
 from polity_cli.system import unit_files
 
 _PROBLEM = "nothing will start the agent after a crash or a reboot"
-_VERSION_WAIT_S = 10
-"""`polity --version` takes a fraction of a second. A slower one is not known to be broken."""
 
 
 def check_restart(settings: Settings) -> Iterator[Finding]:
@@ -70,22 +68,7 @@ def _not_started(cause: str, command: str) -> Finding:
 
 
 def _check_program(program: str, variables: Mapping[str, str], place: str, command: str) -> Iterator[Finding]:
-    """Run the program as cron would, because its file can outlast its Python or its modules."""
-    environ = default_environment() | dict(variables)
-    try:
-        done = subprocess.run(
-            [environ["SHELL"], "-c", f"{program} --version"],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            errors="replace",
-            cwd=environ["HOME"],
-            env=environ,
-            timeout=_VERSION_WAIT_S,
-        )
-    except OSError, subprocess.TimeoutExpired:
-        return
-    if done.returncode:
-        cause = done.stderr.strip().rpartition("\n")[2] or f"exit status {done.returncode}"
+    if cause := why_broken(program, variables):
         yield Finding(
             "restart",
             FAIL,

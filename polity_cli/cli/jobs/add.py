@@ -1,32 +1,38 @@
-"""Implements `polity job add`: validates the job, writes its units, and reports when and where it runs."""
+"""Implements `polity job add`: validates the job, installs it, and reports when and where it runs."""
 
-import os
-from contextlib import nullcontext
 from datetime import UTC, datetime
+from typing import NamedTuple
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
 from polity_cli.cli.services.add import preview, refuse_unless_dry_run
-from polity_cli.core.config.environment import SYSTEM_CONFIG
-from polity_cli.core.config.settings import Settings, environment_warnings
+from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
+from polity_cli.errors import NoQuorum, NotFounded, SerfError
 from polity_cli.roles.run.slots.cron import current_datetime
-from polity_cli.services.jobs import admission, install
-from polity_cli.services.jobs.crontab import crontab_line, replaceable_file
+from polity_cli.services.jobs import admission, cron_entries, crontab, install, scheduler
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.on_calendar import on_calendar
-from polity_cli.services.jobs.program import account_of
+from polity_cli.services.jobs.stored import stored_job
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService
-from polity_cli.system import systemd
 from polity_cli.system.clock import utc
 from polity_cli.system.programs import own_program
+from polity_cli.system.unit_files import FileChanges
 
 _SHOWN_TIMES = 3
+
+
+class _Installed(NamedTuple):
+    """What installing a job has changed, or would change. `entry` is its line in the crontab, if any."""
+
+    files: FileChanges
+    has_changes: bool
+    entry: str | None = None
 
 
 def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> Answer:
@@ -35,47 +41,67 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
     admission.check_command(job, _warn)
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
-    if not systemd.is_running():
-        return _crontab_answer(job, invocation.settings, dry_run=dry_run)
-    if not dry_run:
-        install.check_root()
+    if job.in_crontab:
+        scheduler.check_for_crontab(job, invocation.settings, _warn)
+    else:
+        scheduler.check_for_units(job, invocation.settings, dry_run=dry_run)
     managed = {service.definition().role for service in ManagedService.all()}
     admission.check_node(job, invocation.settings, managed, _warn)
     others = _ask_cluster(invocation, job, managed)
-    with nullcontext() if dry_run else install.changing(JobUnits.of(job.role)):
-        return _add(invocation, job, others, dry_run=dry_run)
+    if dry_run:
+        return _add(invocation, job, others, dry_run=True)
+    with crontab.editing() if job.in_crontab else install.changing(JobUnits.of(job.role)):
+        return _add(invocation, job, others, dry_run=False)
 
 
 def _add(
     invocation: Invocation, job: JobDefinition, others: dict[str, WorkReport] | None, *, dry_run: bool
 ) -> Answer:
     now = current_datetime(UTC)
-    units = JobUnits.of(job.role)
-    old = units.definition()
+    old = stored_job(job.role)
     if old is None and others:  # a change goes node by node, so only a new node has to match
         refuse_unless_dry_run(mismatch_error(job, others, now), _warn, dry_run=dry_run)
     if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     times = rescheduling(old, job.schedule, now)
-    changes = install.plan(units, job._replace(since=times.since), own_program())
-    data = _job_data(job, now) | {"change": times.effect, "files": changes.paths}
+    install_job = _install_entry if job.in_crontab else _install_units
+    installed = install_job(job._replace(since=times.since), dry_run=dry_run)
+    data = _job_data(job, now, installed) | {"change": times.effect}
     lines = [_stored_command(job), *times.lines, *_next_times(job, now)]
+    if installed.entry:
+        lines += [
+            f"this entry in your crontab {'would start' if dry_run else 'starts'} it:",
+            f"  {installed.entry}",
+        ]
     if others is not None:
         lines += describe_job_on_other_nodes(job, others, now)
 
     if dry_run:
-        heading = f"would enable and start {units.timer} with this definition:"
+        action = "add the job" if job.in_crontab else f"enable and start {JobUnits.of(job.role).timer}"
+        heading = f"would {action} with this definition:"
         _warn_if_redirected(invocation, job, heading)
-        return preview(
-            data | {"has_changes": not install.is_up_to_date(units, changes)}, changes, [heading, *lines]
-        )
+        return preview(data, installed.files, [heading, *lines])
     outcome = "added" if old is None else "changed"
-    if not install.add(units, changes, catches_up=job.catches_up):
+    if not installed.has_changes:
         outcome = "unchanged"
-    data["has_changes"] = outcome != "unchanged"
     heading = f"{job.role} is {outcome} on this node, as:"
     _warn_if_redirected(invocation, job, heading)
     return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
+
+
+def _install_units(job: JobDefinition, *, dry_run: bool) -> _Installed:
+    units = JobUnits.of(job.role)
+    changes = install.plan(units, job, own_program())
+    if dry_run:
+        return _Installed(changes, not install.is_up_to_date(units, changes))
+    return _Installed(changes, install.add(units, changes, catches_up=job.catches_up))
+
+
+def _install_entry(job: JobDefinition, *, dry_run: bool) -> _Installed:
+    changes = cron_entries.plan(job, own_program())
+    if not dry_run:
+        cron_entries.add(JobFile.of(job.role), changes)
+    return _Installed(changes.files, not changes.is_empty, changes.entry)
 
 
 def _ask_cluster(
@@ -101,7 +127,7 @@ def _next_times(job: JobDefinition, now: datetime) -> list[str]:
     return [f"{job.role} runs at {job.schedule}, next:", *(f"  {job.schedule.shown(time)}" for time in times)]
 
 
-def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
+def _job_data(job: JobDefinition, now: datetime, installed: _Installed) -> dict[str, object]:
     return {
         "role": job.role,
         "schedule": job.schedule.line,
@@ -109,37 +135,10 @@ def _job_data(job: JobDefinition, now: datetime) -> dict[str, object]:
         "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, _SHOWN_TIMES)],
         "argv": list(job.argv),
         "line": _stored_command(job).strip(),
-        "change": None,
-        "files": [],
-        "has_changes": False,
-        "crontab": None,
+        "files": installed.files.paths,
+        "has_changes": installed.has_changes,
+        "crontab": installed.entry,
     }
-
-
-def _crontab_answer(job: JobDefinition, settings: Settings, *, dry_run: bool) -> Answer:
-    """Answer with a line for a crontab, on a machine without systemd."""
-    # --config excludes the system's file, so it is right only if that file adds nothing.
-    has_system_settings = SYSTEM_CONFIG in settings.sources.values()
-    if settings.config and settings.config != SYSTEM_CONFIG and not has_system_settings:
-        # The job's user would not find a file in this user's home, and with it Serf's address and token.
-        job = job._replace(options={**job.options, "config": os.path.abspath(settings.config)})
-    gains_root = os.geteuid() != 0 and account_of(job.user).pw_uid == 0
-    if gains_root and (path := replaceable_file(job, own_program())):
-        job = job._replace(user=account_of(str(os.geteuid())).pw_name)
-        _warn(f"the line runs the job as {job.user} instead of root, because {job.user} can overwrite {path}")
-    line = crontab_line(job, own_program())
-    error = Unfit(
-        f"{job.role} was not added, because systemd is not running on this machine",
-        hint="save the printed line in a file in /etc/cron.d, with no dot in its name",
-    )
-    if job.env:
-        error.hint += ". Create that file with mode 600, because it contains the --env values"
-    if os.geteuid() != 0:
-        error.hint += ". To run the job as yourself, remove the user name and add the line with `crontab -e`"
-    data = {"outcome": "no_systemd", **_job_data(job, current_datetime(UTC)), "crontab": line}
-    if dry_run:
-        return Answer(data, line, note=error.hint)
-    return Answer(data, line, error)
 
 
 def _warn(text: str) -> None:

@@ -1,5 +1,6 @@
-"""Defines the `polity job` subcommands, including the hidden one that a job's systemd units run."""
+"""Defines the `polity job` subcommands, including the hidden ones that systemd and cron run."""
 
+import os
 from typing import Any
 
 import click
@@ -23,11 +24,12 @@ from polity_cli.cli.jobs import redirection
 from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.cli.jobs import run as job_run
 from polity_cli.cli.jobs import supervise as job_supervise
-from polity_cli.cli.jobs.options import JobCommand, definition_of, env_of, run_of
+from polity_cli.cli.jobs.options import JobCommand, definition_of, env_of, for_crontab, run_of
 from polity_cli.core.consensus.tenure import check_role
-from polity_cli.errors import PolityError
+from polity_cli.errors import PolityError, Unfit
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
-from polity_cli.services.jobs import install
+from polity_cli.services.jobs import install, manual, program, scheduler
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.output import KEPT_ATTEMPTS
 from polity_cli.services.jobs.upgrade import repair_jobs
 
@@ -52,7 +54,7 @@ def job() -> None:
     cls=JobCommand,
     short_help="Add a job on this node, or change it.",
     exits=(2, 8, 126, 127, 130),
-    meanings={8: "you are not root, or systemd is not running (a crontab line is then printed)"},
+    meanings={8: "you are neither root nor the agent's user, or the job needs cron and cannot use it"},
     example=_EXAMPLE,
 )
 @click.option(
@@ -73,9 +75,12 @@ def add(
 ) -> int:
     """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
-    ROLE is the name of the job. polity installs and starts the systemd timer polity-job@ROLE, and prints the
-    stored definition and the next three run times. To change a job, run `add` again with all of its options.
-    polity reports whether a new schedule causes an extra or a skipped run. A run in progress is not affected.
+    ROLE is the name of the job. For root, polity installs the systemd timer polity-job@ROLE. For the user of
+    `polity agent`, and for root without systemd, it adds an entry to the user's crontab.
+
+    polity prints the stored definition and the next three run times. To change a job, run `add` again with
+    all of its options. polity reports whether a new schedule causes an extra or a skipped run. A run in
+    progress is not affected.
 
     Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell.
     A new job with a pipeline needs bash and pipefail, or --env SHELL=/bin/sh if only its last step matters:
@@ -87,13 +92,15 @@ def add(
     A run is delayed if the previous run has not finished, the cluster has no quorum, or the --with service is
     not up. It then starts as soon as possible, unless the next run is due or --start-within has passed.
 
-    Every user of this machine can read CMD, so pass secrets in variables, which only root and the job can
-    read.
+    Every user of this machine can read CMD, so pass secrets in variables, which only you, root and the job
+    can read.
     """
     with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
         try:
             given["env"] = env_of(given["role"], given["env"], env_file)
             definition = definition_of(given, location)
+            if scheduler.uses_crontab(invocation.settings):
+                definition = for_crontab(definition)
             run_of(definition, given).bounds.check()
             if given["cron_environment"] is None:
                 definition = install.with_default_environment(definition)
@@ -146,9 +153,9 @@ def list_jobs(as_json: bool, location: Location) -> int:
 def logs(role: str, count: int | None, options: Options) -> int:
     """Show the output of a job's latest attempts, newest last. You can run this command on any node.
 
-    polity keeps the last 32 KiB of each attempt. The full output is in the journal of the node that ran it.
-    Anyone with access to the Serf cluster can read the output, unless the job was added with
-    --private-output.
+    polity keeps the last 32 KiB of each attempt. With a systemd timer, the full output is in the journal of
+    the node that ran it. Anyone with access to the Serf cluster can read the output, unless the job was added
+    with --private-output.
     """
     with open_invocation("job logs", options) as invocation:
         return invocation.report(job_logs.carry_out(invocation, check_role(role), count))
@@ -184,15 +191,16 @@ def run(role: str, as_json: bool) -> int:
     cls=Command,
     short_help="Remove a job from this node.",
     exits=(2, 8, 130),
-    meanings={8: "you are not root, or systemd is not running"},
+    meanings={8: "the job belongs to another user, or its timer or cron entry cannot be removed"},
     example="polity job remove backup",
 )
 @click.argument("role")
 @_dry_run_option
 @json_option
 def remove(role: str, dry_run: bool, as_json: bool) -> int:
-    """Remove a job from this node. This stops any run in progress, and deletes the timer and the saved
-    output.
+    """Remove a job from this node. This deletes its timer or cron entry, and its saved output.
+
+    With a timer, it also stops any run in progress.
 
     If all other nodes confirm that they do not have the job, its role is also retired, as with `polity
     forget`.
@@ -217,4 +225,26 @@ def upgrade() -> int:
 def supervise(since: int, env_id: int, is_manual: bool, location: Location, **given: Any) -> int:
     """Run a job from its systemd unit. Installed units survive upgrades, so the options must not change."""
     definition = definition_of(given, location)._replace(since=since, env_id=env_id)
-    return job_supervise.carry_out(definition, run_of(definition, given), location, is_manual=is_manual)
+    report = manual.report_path(definition.role) if is_manual else None
+    return job_supervise.carry_out(definition, run_of(definition, given), location, report)
+
+
+@job.command("from-cron", cls=Command, hidden=True)
+@click.argument("name")
+@click.option("--report", help="Make this a manual run, and write its result to this file.")
+def from_cron(name: str, report: str | None) -> int:
+    """Run a job from its entry in a crontab. Entries survive upgrades, so the arguments must not change."""
+    file = JobFile(name)
+    definition = file.definition()
+    if definition is None:
+        raise Unfit(
+            f"the job {name} cannot start, because {file.path} is missing or damaged",
+            hint="run `polity job add` again, or delete the entry with `crontab -e`. If this machine was "
+            "renamed, give the directory in that path its new name",
+        )
+    if report is None:
+        file.note_start()
+    os.environ["PATH"] = program.PATH
+    with supervise.make_context("supervise", definition.args()) as context:
+        spec = run_of(definition, context.params)
+    return job_supervise.carry_out(definition, spec, Location(**definition.location), report)

@@ -42,9 +42,8 @@ def _format_attempt(role: str, log: AttemptLog) -> str:
     lines = [_heading(log.run)]
     if output.size > len(output.tail):
         journal = JobUnits.of(role).journal_command
-        lines.append(
-            f"(showing the end of {output.size:,} bytes; for the rest, run `{journal}` on {log.run.node})"
-        )
+        rest = "" if output.in_crontab else f"; for the rest, run `{journal}` on {log.run.node}"
+        lines.append(f"(showing the end of {output.size:,} bytes{rest})")
     if output.tail:
         lines += re.split(r"\r*\n|\r", output.text.rstrip("\r\n").expandtabs())
     else:

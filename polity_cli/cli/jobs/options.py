@@ -26,7 +26,7 @@ from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.services.jobs.definition import JobDefinition, shell_command
 from polity_cli.services.jobs.environment import assignments_in, check_assignment, with_stored_values
 from polity_cli.services.jobs.schedule import Schedule
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.stored import stored_job
 
 _RUN_OPTIONS = (
     "retries",
@@ -76,7 +76,10 @@ class JobCommand(RunCommand):
                 "redirections and &&.",
             ),
             click.Option(
-                ["--user"], metavar="USER", default="root", help="Run CMD as this user [default: root]."
+                ["--user"],
+                metavar="USER",
+                default="root",
+                help="Run CMD as this user. Only root can use this option.",
             ),
             click.Option(
                 ["--env"],
@@ -111,7 +114,7 @@ class JobCommand(RunCommand):
             click.Option(
                 ["--private-output"],
                 is_flag=True,
-                help="Make `polity job logs` show the output only to root on the node that ran CMD.",
+                help="Make `polity job logs` show the output only to you, on the node that ran CMD.",
             ),
             *map(_param_of_run, _RUN_OPTIONS),
         ]
@@ -130,7 +133,7 @@ def env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ..
     for variable in env:
         check_assignment(variable)
     from_file = [] if env_file is None else assignments_in(env_file)
-    old = JobUnits.of(role).definition()
+    old = stored_job(role)
     return with_stored_values([*from_file, *env], {} if old is None else old.variables)
 
 
@@ -154,6 +157,14 @@ def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition
         has_cron_umask=bool(given["cron_umask"]),
         catches_up=given["catch_up"],
     )
+
+
+def for_crontab(job: JobDefinition) -> JobDefinition:
+    """Return the job for this user's crontab. Raises BadInput."""
+    has_user = click.get_current_context().get_parameter_source("user") is not ParameterSource.DEFAULT
+    if has_user and os.geteuid():
+        raise BadInput("a job in your crontab always runs as your own user", hint="omit --user")
+    return job._replace(in_crontab=True)
 
 
 def _schedule_of(line: str, zone: str | None) -> Schedule:

@@ -1,19 +1,44 @@
-"""Implements `polity job remove`, which deletes a job's units and, on the last node, retires its role."""
+"""Implements `polity job remove`, which deletes a job and, on the last node, retires its role."""
 
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services.add import preview
 from polity_cli.errors import ElectionAborted
-from polity_cli.services.jobs import install
+from polity_cli.services.jobs import cron_entries, crontab, install, scheduler
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
+from polity_cli.system.unit_files import FileChanges
 
 
 def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
+    if JobFile.of(role).exists():
+        return _remove_entry(invocation, role, dry_run=dry_run)
+    return _remove_units(invocation, role, dry_run=dry_run)
+
+
+def _remove_entry(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
+    file = JobFile.of(role)
+    data = {"role": role, "files": [file.path], "retired": False}
+    if dry_run:
+        effect = f"would delete the job's entry from your crontab, and {file.output_folder}"
+        return preview(data, FileChanges({}, [file.path]), [effect])
+    with crontab.editing():
+        definition = file.definition()
+        cron_entries.remove(file)
+    text = f"{role} is removed from this node and from your crontab."
+    if definition is not None:
+        data["retired"], sentence = retire(invocation, definition.role, definition.options)
+        text += f" {sentence}"
+    return Answer({"outcome": "removed", **data}, text)
+
+
+def _remove_units(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
     units = JobUnits.of(role)
     changes = install.plan_removal(units)
     data = {"role": role, "files": changes.paths, "retired": False}
     if not changes.paths and units.removed_definition() is None:
+        scheduler.check_not_of_other_user(role)
         return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
     if dry_run:
         return preview(

@@ -1,4 +1,4 @@
-"""Implements `polity job run`, which starts a job's unit and relays its output, its result and Ctrl-C."""
+"""Implements `polity job run`, which starts a job and relays its output, its result and Ctrl-C."""
 
 import os
 import signal
@@ -15,33 +15,38 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError
 from polity_cli.roles.run.command_runs import RunOutcome
 from polity_cli.roles.run.slots.attempts import split_attempt
-from polity_cli.services.jobs import install, manual
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs import install, manual, scheduler
+from polity_cli.services.jobs.stored import stored_job
 
 _STDOUT, _STDERR = 1, 2
 
 
 def carry_out(invocation: Invocation, role: str) -> int:
     """Run the job, and return its exit code. Raises PolityError."""
-    if JobUnits.of(role).definition() is None:
+    job = stored_job(role)
+    if job is None:
+        scheduler.check_not_of_other_user(role)
         raise BadInput(
             f"the job {role} was not added on this node",
-            hint="run `polity job list` to see which nodes have it. To repeat a job from a crontab, run its "
+            hint="run `polity job list` to see which nodes have it. To repeat a `polity run --slot`, run its "
             "command with --rerun",
         )
-    install.check_root()
+    if not job.in_crontab:
+        install.check_root()
     interruption = invocation.interruption
     status_line.stop()  # the job's output follows
     interruption.listen()
     interruption.defer_signals()
     show = partial(_write, _STDERR if invocation.options.as_json else _STDOUT)
-    report = manual.start(role, show, interruption)
+
+    def cancels() -> bool:
+        stop_timer()  # the command may take a while to stop
+        return interruption.signal != signal.SIGHUP  # the job outlives a lost terminal
+
+    start = manual.start_like_cron if job.in_crontab else manual.start
+    report = start(role, show, interruption, cancels)
     if report is not None:
         return _print_result(invocation, role, report)
-
-    stop_timer()  # the command may take a while to stop
-    if interruption.signal != signal.SIGHUP:  # the job outlives a lost terminal
-        manual.stop_unit(role)
     hint = f"run `polity job logs {shell_word(role)}` to see the job's output so far"
     raise _error("interrupted", 128 + interruption.signal, hint)
 

@@ -11,7 +11,6 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option
-from polity_cli.services.units.dropins import inspection
 from polity_cli.setup.export import add_commands, script
 from polity_cli.setup.not_carried import not_carried
 
@@ -20,7 +19,7 @@ from polity_cli.setup.not_carried import not_carried
     cls=Command,
     short_help="Print this node's services and jobs as a shell script.",
     exits=(2, 8, 130),
-    meanings={8: "systemd is not running"},
+    meanings={8: "this node has units, but systemd does not answer"},
     example="polity export >setup.sh",
 )
 @json_option
@@ -32,11 +31,10 @@ def export(as_json: bool) -> int:
     status 1. It is safe to run again, and a truncated copy does nothing.
 
     Drop-ins, settings and other files that you need to copy yourself are listed on stderr and in the script's
-    comments. For root, the script contains the --env values of jobs, so a file that receives it is made
+    comments. The script contains the --env values of your own jobs, so a file that receives it is made
     private. No other node is contacted.
     """
     with open_invocation("export", Options(as_json=as_json)) as invocation:
-        inspection.check_systemd(as_root=False)
         commands = list(add_commands())
         notes = not_carried(commands)
         text = script(commands, notes)

@@ -69,10 +69,10 @@ def rpc_port(rpc_addr: str) -> str:
 
 
 def _folder(home: str = "") -> str:
-    return f"{home or _own_home()}/.config/polity/agents"
+    return f"{home or own_home()}/.config/polity/agents"
 
 
-def _own_home() -> str:
+def own_home() -> str:
     """Return the home directory. Under sudo, HOME may be another user's, whose records do not apply."""
     home = expand_home("~")
     with suppress(OSError, KeyError):

@@ -182,7 +182,7 @@ class WorkReport(NamedTuple):
     line: str = ""
     zone: str = ""
     user: str = ""
-    """The user who last started a job with `polity run`. That is normally the owner of its crontab."""
+    """The owner of a job's crontab, or who last started it with `polity run`. A systemd timer has none."""
     scheduled_at: int = 0
     """Since when the node has this cron line and time zone."""
     called_at: int = 0

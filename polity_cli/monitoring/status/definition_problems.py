@@ -81,7 +81,13 @@ def _option_labels(reported: Sequence[Reported]) -> dict[str, dict[str, str]]:
     """Return a label for the value of each option, by option name and node."""
     options = {report.node: options_of(report.work) for report in reported if report.work.options}
     names = dict.fromkeys(name for own in options.values() for name in own)
-    return {name: _value_labels({node: own.get(name) for node, own in options.items()}) for name in names}
+    values = {name: {node: own.get(name) for node, own in options.items()} for name in names}
+    if "--user" in values:  # without that option, a job in a crontab runs as whoever owns the crontab
+        in_crontab = {report.node for report in reported if report.work.user}
+        values["--user"] = {
+            node: user for node, user in values["--user"].items() if user or node not in in_crontab
+        }
+    return {name: _value_labels(by_node) for name, by_node in values.items()}
 
 
 def _value_labels(values: Mapping[str, OptionValue | None]) -> dict[str, str]:

@@ -222,7 +222,7 @@ def _stopped_children_warning(facts: RoleFacts) -> Iterator[Problem]:
         f"in the job's {facts.command}, increase --linger (and --max-runtime, if set), or use --linger 0 if "
         "these processes do not matter"
     )
-    if facts.origin == Origin.TIMER:
+    if facts.origin == Origin.TIMER and not _is_in_crontab(facts):
         hint = f"`polity job logs {shell_word(facts.role)}` lists the processes; {hint}"
     yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)
 
@@ -309,10 +309,15 @@ def _missed_hint(facts: RoleFacts) -> str:
             f"{seat.tenure.holder} still holds the job's role. If the job is not running there, run "
             f"`{recall}`"
         )
-    has_timer = facts.origin == Origin.TIMER
+    has_timer = facts.origin == Origin.TIMER and not _is_in_crontab(facts)
     where = "`journalctl -u 'polity-job*'` on its nodes" if has_timer else "the crontabs and cron's mail"
     start = _start_hint(facts, seat.runs[0].node if seat.runs else None)
     return f"check {where}. To run it now, {start}. To remove the job, use {_retiring_command(facts)}"
+
+
+def _is_in_crontab(facts: RoleFacts) -> bool:
+    """Return whether cron starts the job on some node. A systemd timer reports no user."""
+    return any(report.work.user for report in facts.reported)
 
 
 def _retiring_command(facts: RoleFacts) -> str:
@@ -338,7 +343,7 @@ def _ineligible_node_warnings(role: str, with_job: Sequence[Reported]) -> Iterat
 def _too_few_nodes(facts: RoleFacts, with_job: Sequence[Reported]) -> Iterator[Problem]:
     """Warn if a job from `polity job add` has fewer than two eligible nodes.
 
-    Crontab jobs are not checked, because a node reports its entry only after that entry has run.
+    Entries with `polity run --slot` are not checked, because a node reports one only after it has run.
     """
     if facts.origin != Origin.TIMER or facts.may_be_elsewhere:
         return

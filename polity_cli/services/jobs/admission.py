@@ -12,8 +12,9 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.shell import shell_line, shell_word
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
-from polity_cli.core.operations import uses
+from polity_cli.core.operations import holder_kinds, uses
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.wire.managed_services import managed_services_by_role
 from polity_cli.core.wire.report import WorkReport
@@ -24,7 +25,7 @@ from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import belongs_to
 from polity_cli.services.jobs.on_calendar import on_calendar
 from polity_cli.services.jobs.schedule import Schedule
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.stored import stored_job
 from polity_cli.services.units.managed_service import service_of_role
 from polity_cli.services.units.resources import starters
 from polity_cli.system import systemd
@@ -124,10 +125,11 @@ def _not_found_hint(name: str, shell_program: str | None) -> str:
 
 def check_node(job: JobDefinition, settings: Settings, managed: Container[str], warn: Warn) -> None:
     """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
-    _check_timer(job.schedule)
+    if not job.in_crontab:
+        _check_timer(job.schedule)
     if job.role in managed:
         raise _role_is_service_error(job.role)
-    old = JobUnits.of(job.role).definition()
+    old = stored_job(job.role)
     if old is not None and not belongs_to(old, settings):
         raise BadInput(
             f"this machine already has a job {job.role} for another namespace or another Serf agent",
@@ -157,6 +159,7 @@ def check_cluster(
     tenure = session.tenure_of(role, deadline=deadline)
     if _is_recorded_as_service(session, role, deadline):
         raise _role_is_service_error(role)
+    _check_no_election(session, role, tenure, deadline)
     next_time = job.schedule.next(current_datetime(UTC))
     if tenure.has_had(slot_at(int(next_time.timestamp()))):
         warn(
@@ -173,16 +176,34 @@ def check_cluster(
     others = {
         node: report.work[0] for node, report in reports.items() if report.work and node != session.node
     }
-    if (error := pipeline_error(job)) and not others and JobUnits.of(role).definition() is None:
+    if (error := pipeline_error(job)) and not others and stored_job(role) is None:
         use = uses.read(session, role, deadline)
         if use is None or use.kind is not Kind.JOB:  # otherwise a node that does not answer may have the job
             raise error
     return others
 
 
+def _check_no_election(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> None:
+    """Raise BadInput if the role belongs to an election, whose holder would never let the job run."""
+    quoted = shell_word(role)
+    steps = f"`polity forget {quoted}`"
+    if holder_kinds.is_held_by_election(session, role, role, tenure, deadline):
+        cause = f"{tenure.holder} holds it through an election"
+        steps = f"`polity resign {quoted}` on {tenure.holder}, and then {steps}"
+    elif uses.is_election(session, role, deadline):
+        cause = "it is recorded as an election"
+    else:
+        return
+    raise BadInput(
+        f"{role} cannot be a job, because {cause}; nothing was changed",
+        hint=f"choose another name, or end the election: first delete `polity elect {quoted}` from the "
+        f"crontabs and timers of all nodes. Then run {steps}, and add the job again",
+    )
+
+
 def _has_new_with_option(job: JobDefinition) -> bool:
     """Return whether the --with value is new on this node. Adding an existing job again must not fail."""
-    old = JobUnits.of(job.role).definition()
+    old = stored_job(job.role)
     return bool(job.with_service) and (old is None or old.with_service != job.with_service)
 
 

@@ -50,6 +50,8 @@ class Capture:
         self._savers: list[threading.Thread] = []
         self._lock = threading.Lock()
         self._tail = _Tail()
+        self.last_output: bytes | None = None
+        """The end of what was written during the latest `attempt`, or None before the first."""
         start_thread("output", self._read_all)
 
     @contextmanager
@@ -63,6 +65,7 @@ class Capture:
             yield
         finally:
             self._new_tail()
+            self.last_output = tail.data
             ended.set()
             saver.join(_FINAL_SAVE_TIMEOUT_S)
 
@@ -106,6 +109,10 @@ class _Tail:
     def __init__(self) -> None:
         self._content = b"", 0
         """The tail and the total size, stored as one value so that the saving thread needs no lock."""
+
+    @property
+    def data(self) -> bytes:
+        return self._content[0]
 
     def put(self, data: bytes) -> None:
         tail, size = self._content

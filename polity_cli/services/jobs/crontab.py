@@ -1,80 +1,157 @@
-"""Builds the /etc/cron.d entry that replaces a job's units on a machine without systemd."""
+"""Reads and edits this user's crontab, without disturbing the lines of the user or of other tools."""
 
 import os
 import re
 import shlex
-import shutil
-import stat
-import sys
-from collections.abc import Sequence
-from pathlib import Path
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 
-from polity_cli.errors import BadInput
-from polity_cli.roles.run.slots.cron import schedule_of
-from polity_cli.roles.run.slots.time_zone import zone_name
-from polity_cli.services.jobs.definition import JobDefinition, option_args
-from polity_cli.services.jobs.program import PATH, account_of, carriers_of, with_environment
+from polity_cli.core.config.environment import unquoted
+from polity_cli.core.config.paths import expand_home
+from polity_cli.errors import BadInput, Unfit
+from polity_cli.system import locks
+from polity_cli.system.programs import which
+from polity_cli.system.waits import waiting_for
+
+_TIMEOUT_S = 30
+"""crontab(1) takes milliseconds, unless its disk or the user database hangs."""
+_LOCK_WAIT_S = 120.0
+"""`polity agent --install` may have to wait for an agent to stop, and for the next one to start."""
+
+VARIABLE = re.compile(r"\s*(\w+)\s*=(.*)")
+_LABEL = re.compile(r"\s*#\s*(Ansible|Puppet Name|Chef Name|SALT_CRON_IDENTIFIER):")
+"""The comment with which a configuration manager claims the next job, whatever that job is."""
+WORD = r"""(?:[^\s'"\\;&|<>()`#%]|\\.|'[^']*'|"[^"`]*")+"""
 
 
-def crontab_line(job: JobDefinition, polity: Sequence[str]) -> str:
-    """Return the crontab entry for a job, after a line for each --env variable.
+class CronUnavailable(Unfit):
+    """This user cannot have a crontab."""
 
-    `polity` is the command that starts polity. Raises BadInput.
+
+class CrontabText:
+    """The lines of a crontab. Their numbers start at 0."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+        self.lines = text.removesuffix("\n").split("\n") if text else []
+
+    def variables(self, line: int | None = None) -> dict[str, str]:
+        """Return the variables that the crontab sets for a line, by default for a new one at its end."""
+        matches = map(VARIABLE.fullmatch, self.lines[:line])
+        return {match[1]: unquoted(match[2]) for match in matches if match}
+
+    def appended(self, entries: Sequence[str]) -> str:
+        """Return the text with these entries at its end."""
+        leftover = self._label_of(len(self.lines))  # it would claim the first new entry
+        return self.edited({} if leftover is None else {leftover: []}) + "\n".join([*entries, ""])
+
+    def edited(self, edits: Mapping[int, list[str]]) -> str:
+        """Return the text with other lines in place of some entries. An entry's label goes with the entry."""
+        lines = [[line] for line in self.lines]
+        for number, new in edits.items():
+            lines[number] = new
+        for number in (number for number, new in edits.items() if not new):
+            if (label := self._label_of(number)) is not None:
+                lines[label] = []
+            elif number and _is_comment(self.lines[number - 1]) and any(lines[number:]):
+                lines[number] = [""]  # the comment must not seem to describe what follows
+        return "".join(f"{line}\n" for group in lines for line in group)
+
+    def _label_of(self, entry_line: int) -> int | None:
+        """Return the line of an entry's label. Puppet and Chef put the job's variables between the two."""
+        for number in reversed(range(entry_line)):
+            line = self.lines[number]
+            if _LABEL.match(line):
+                return number
+            if line.strip() and not VARIABLE.fullmatch(line):
+                break
+        return None
+
+
+def entry_pattern(arguments: str) -> re.Pattern[str]:
+    """Return the pattern of an entry that only runs polity, perhaps after a delay or with a redirection.
+
+    `arguments` is a verbose pattern for polity's arguments.
     """
-    if job.schedule.zone != zone_name():
-        raise BadInput(
-            "this machine has no systemd, and cron supports only the machine's own time zone",
-            hint="omit --time-zone",
-        )
-    if job.with_service:
-        raise BadInput(
-            "this machine has no systemd, and a crontab entry cannot follow a service",
-            hint="omit --with. In the job's [roles.NAME] table, set only_if to a command that tests the "
-            "service",
-        )
-    if job.catches_up:
-        raise BadInput(
-            "this machine has no systemd, and cron cannot catch up on a missed run", hint="omit --catch-up"
-        )
-    argv = with_environment(job, {}) if job.env or job.chdir else job.argv
-    fields = schedule_of(job.schedule.line)
-    options = ["--slot", fields, "--wait", "--conflict-exit-code=0", *option_args(job.options)]
-    command = shlex.join([*polity, "run", *options, "--", job.role, *argv])
-    # Unlike the command, these lines appear neither in `ps` nor in cron's log.
-    settings = [f"{carrier}={assignment}" for carrier, assignment in carriers_of(job).items()]
-    if any(setting.endswith(" ") for setting in settings):
-        raise BadInput(
-            "this machine has no systemd, and cron drops the spaces at the end of a variable",
-            hint="set the variable in a script",
-        )
-    if not all(line.isprintable() for line in (*settings, command)):
-        raise BadInput(
-            "this machine has no systemd, and a crontab entry cannot contain a line break or a control "
-            "character",
-            hint="put the command into a script",
-        )
-    # cron ends a command at %, and drops a backslash before % or \. So each backslash gets '' after it.
-    command = command.replace("\\", "\\''").replace("%", "\\%")
-    return "\n".join([*settings, f"{fields}  {account_of(job.user).pw_name}  PATH={PATH} {command}"])
+    return re.compile(
+        rf"""\s* (?P<schedule> @\w+ | (?:\S+\s+){{4}}\S+ ) \s+
+        (?P<delay> (?: sleep \s+ \w+ \s* (?:;|&&) \s* )? )
+        (?P<assignments> (?: \w+=(?:{WORD})? \s+ )* )
+        (?P<program> {WORD} (?: \s+ -(?:I|E?P) )? \s+ -m \s+ polity_cli | {WORD} ) \s+ {arguments}
+        (?P<after> (?: \s* [\d&]?>[>&]? \s* {WORD} )* (?: \s* \| \s* logger (?: \s+ {WORD} )* )?
+            (?: \s+ \#.* )? )
+        \s*""",
+        re.VERBOSE,
+    )
 
 
-def replaceable_file(job: JobDefinition, polity: Sequence[str]) -> str:
-    """Return a file that the job's line may run and that this user can overwrite or replace, or "".
-
-    Any argument may be a script, and polity's configuration can contain commands.
-    """
-    paths = [polity[0], sys.executable, __file__, str(job.options.get("config", ""))]
-    shell_words = re.split(r"""[\s;&|()'"]+""", " ".join(job.argv))
-    for arg in (*job.argv, *shell_words):
-        program = None if "/" in arg else shutil.which(arg, path=job.variables.get("PATH", PATH))
-        paths.append(program or os.path.join(job.chdir or "/", arg))
-    return next((path for path in paths if os.path.isfile(path) and _is_replaceable(Path(path))), "")
+def command_line(words: Sequence[str]) -> str:
+    """Quote a command for cron and its shell. Raises BadInput."""
+    command = shlex.join(words)
+    if not command.isprintable() or "\\" in command:
+        raise BadInput(
+            "nothing was changed, because a crontab entry cannot contain a backslash or a control character",
+            hint=f"choose another path or option in {command!r}",
+        )
+    return command.replace("%", "\\%")  # cron ends a command at %
 
 
-def _is_replaceable(path: Path) -> bool:
-    for part in (path, *path.parents, *path.resolve().parents):
-        info = part.stat()
-        is_sticky = part.is_dir() and info.st_mode & stat.S_ISVTX  # as in /tmp, only an owner may rename
-        if info.st_uid == os.geteuid() or (os.access(part, os.W_OK) and not is_sticky):
-            return True
-    return False
+@contextmanager
+def editing() -> Iterator[None]:
+    """Lock the home directory, which leaves no file behind. Some network file systems cannot do that."""
+    lock = None
+    with suppress(OSError), waiting_for("another polity command that edits your crontab"):
+        lock = locks.acquire(expand_home("~"), _LOCK_WAIT_S, flags=os.O_RDONLY)
+    try:
+        yield
+    finally:
+        if lock is not None:
+            os.close(lock)
+
+
+def read_crontab() -> str:
+    """Return this user's crontab, or "" if it is certain that there is none. Raises Unfit."""
+    if which("crontab") is None:
+        raise CronUnavailable("cron is not installed")
+    done = _run_crontab("-l")
+    if done.returncode == 0:
+        return os.fsdecode(done.stdout)
+    output = _output_of(done)
+    if re.search(r"no crontab for|can't open '[^']*': No such file", output):  # the second is BusyBox
+        return ""
+    if "not allowed" in output:
+        raise CronUnavailable("this user is not allowed to use cron")
+    raise Unfit(f"`crontab -l` failed: {output}")
+
+
+def write_crontab(old: str, new: str) -> None:
+    """Replace the crontab, unless someone has changed it since it was read. Raises Unfit."""
+    if read_crontab() != old:
+        raise Unfit("another program has just changed the crontab")
+    done = _run_crontab("-", os.fsencode(new))
+    if done.returncode or read_crontab() == old:  # BusyBox exits with 0 if its directory is read-only
+        raise Unfit(f"the crontab cannot be written: {_output_of(done)}")
+
+
+def _is_comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
+def _run_crontab(argument: str, text: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+    try:
+        # In its own session, Ctrl-C cannot make it install half of the text.
+        return subprocess.run(
+            ["crontab", argument],
+            input=text,
+            capture_output=True,
+            env={**os.environ, "LC_ALL": "C", "CRONTAB_NOHEADER": "Y"},
+            timeout=_TIMEOUT_S,
+            start_new_session=True,
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise Unfit(f"`crontab {argument}` failed: {error}") from None
+
+
+def _output_of(done: subprocess.CompletedProcess[bytes]) -> str:
+    return " ".join(os.fsdecode(done.stderr + done.stdout).split()) or f"exit status {done.returncode}"

@@ -1,7 +1,7 @@
 """Defines `JobDefinition`, and converts it to and from a command line.
 
-The command line in the job's systemd unit is the only stored copy, so later versions must be able to read it.
-Only the values of --env are stored elsewhere (`env_files.py`).
+The command line in the job's systemd unit, or in its file (`job_file.py`), is the only stored copy, so later
+versions must be able to read it. Only the values of --env are stored elsewhere (`env_files.py`).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -27,6 +27,7 @@ class JobDefinition(NamedTuple):
     schedule: Schedule
     options: Mapping[str, str] = frozendict()
     user: str = "root"
+    """The user of the command. In a crontab, root stands for whoever owns the crontab."""
     is_private: bool = False
     """Whether the output stays on its node."""
     since: int = 0
@@ -44,6 +45,8 @@ class JobDefinition(NamedTuple):
     """Whether a time that was missed while the job's nodes were off runs after the boot."""
     env_id: int = 0
     """The number of the env file, or 0 if there is none. Units up to 0.11.0 contain the values instead."""
+    in_crontab: bool = False
+    """Whether a user's crontab starts the job, instead of a systemd timer."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -65,7 +68,7 @@ class JobDefinition(NamedTuple):
     @property
     def has_values_in_unit(self) -> bool:
         """Whether this stored job has its --env values in its units, where every user can read them."""
-        return bool(self.env) and not self.env_id
+        return bool(self.env) and not self.env_id and not self.in_crontab
 
     @property
     def script(self) -> str | None:

@@ -100,6 +100,8 @@ def mismatch_error(job: JobDefinition, others: Mapping[str, WorkReport], now: da
     else:  # reports have only a hash of the command
         differences.append("another command")
         hint = f"run the command that `polity export` shows on {node}"
+        if node in same_times:
+            hint += ". If only the home directories differ, use --shell '~/bin/PROGRAM' on all nodes"
     return BadInput(
         f"{job.role} already exists on {node}, with {' and '.join(differences)}",
         hint=f"{hint}. To change the job, start on {node}",

@@ -10,6 +10,7 @@ from polity_cli.core.config.settings import load
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.services.jobs import env_files, timer_stamp
 from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.stored import stored_job
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import files, needrestart, systemd
 from polity_cli.system.clock import time
@@ -48,7 +49,7 @@ def changing(units: JobUnits) -> Iterator[None]:
 
 def with_default_environment(job: JobDefinition) -> JobDefinition:
     """Return the job with cron's environment enabled if it is new. An existing job keeps its setting."""
-    old = JobUnits.of(job.role).definition()
+    old = stored_job(job.role)
     return job._replace(has_cron_environment=old is None or old.has_cron_environment)
 
 
@@ -57,7 +58,7 @@ def with_default_umask(job: JobDefinition) -> JobDefinition:
 
     An existing job keeps its umask setting, unless its environment setting changes.
     """
-    old = JobUnits.of(job.role).definition()
+    old = stored_job(job.role)
     if old is not None and old.has_cron_environment == job.has_cron_environment:
         return job._replace(has_cron_umask=old.has_cron_umask)
     return job._replace(has_cron_umask=job.has_cron_environment)

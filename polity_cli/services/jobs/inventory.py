@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterator
+from datetime import UTC, datetime
 
 from polity_cli.core.config.duration import seconds
 from polity_cli.core.config.installed import is_for_cluster
@@ -13,20 +14,28 @@ from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.schedules import times_at
 from polity_cli.roles.run.slots.cron import zone_named
 from polity_cli.roles.run.slots.slot_user import command_digest
+from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import CommandSpec
+from polity_cli.serf.listener import account_name
 from polity_cli.services.jobs import program
 from polity_cli.services.jobs.comparison import shared_options
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.env_files import hashes_of
+from polity_cli.services.jobs.job_file import JobFile
+from polity_cli.services.jobs.stored import stored_jobs
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService
-from polity_cli.system.clock import time
+from polity_cli.system.clock import boottime_s, time
+
+_CRON_DELAY_S = 45
+"""How long after a scheduled time cron may start a job. It starts all entries within seconds."""
+_BOOT_S = 120
+"""How long after a boot cron may not be running yet."""
 
 
 def added_jobs(settings: Settings) -> list[WorkReport]:
     """Report the jobs of this machine that belong to the agent with these settings."""
-    jobs = (units.definition() for units in JobUnits.all())
-    return [report_of(job) for job in jobs if job is not None and belongs_to(job, settings)]
+    return [report_of(job) for job in stored_jobs() if belongs_to(job, settings)]
 
 
 def report_of(job: JobDefinition) -> WorkReport:
@@ -40,6 +49,7 @@ def report_of(job: JobDefinition) -> WorkReport:
         options=(*described(shared_options(job)), *with_short_variable_hashes(_env_hashes(job))),
         line=job.schedule.line,
         zone=job.schedule.zone,
+        user=(account_name(os.geteuid()) or str(os.geteuid())) if job.in_crontab else "",
         scheduled_at=job.since,
         slots=tuple(times_at(job.schedule.line, job.schedule.zone, time(), start_within_s) or ()),
         start_within_s=start_within_s,
@@ -74,11 +84,7 @@ def belongs_to(job: JobDefinition, settings: Settings) -> bool:
 def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
     """Yield each problem of the job on this node, with a hint. Only the hint may quote the command."""
     units = JobUnits.of(job.role)
-    enable = f"run `systemctl enable --now {units.timer}`"
-    if not units.is_active():
-        yield "its timer is stopped", enable
-    elif not units.is_enabled():
-        yield "its timer is disabled, and will not start after a boot", enable
+    yield from _cron_problems(job) if job.in_crontab else _timer_problems(units)
     if job.lacks_values and (os.geteuid() == 0 or not os.path.exists(units.env_file(job).path)):
         yield "its --env values are lost", "run `polity job add` again, with each value"
     if not _may_be_on_shared_disk(job):
@@ -89,6 +95,28 @@ def problems_of(job: JobDefinition) -> Iterator[tuple[str, str]]:
         program.account_of(job.user)
     except BadInput:
         yield "its user does not exist", f"create the user {job.user}"
+
+
+def _timer_problems(units: JobUnits) -> Iterator[tuple[str, str]]:
+    enable = f"run `systemctl enable --now {units.timer}`"
+    if not units.is_active():
+        yield "its timer is stopped", enable
+    elif not units.is_enabled():
+        yield "its timer is disabled, and will not start after a boot", enable
+
+
+def _cron_problems(job: JobDefinition) -> Iterator[tuple[str, str]]:
+    now_s = time()
+    then = datetime.fromtimestamp(now_s - _CRON_DELAY_S, UTC)
+    try:
+        due_s = job.schedule.latest(then).timestamp()
+        has_local_times = job.schedule.always_fires_with(job.schedule._replace(zone=zone_name()), then)
+    except BadInput:  # `problems_of` reports an unknown time zone
+        return
+    if not has_local_times:
+        yield "its time zone is no longer this machine's", "run `polity job add` again, without --time-zone"
+    elif due_s > max(JobFile.of(job.role).started_at(), now_s - boottime_s() + _BOOT_S):
+        yield "cron did not start it at its last time", "check that cron runs, and run `polity job add` again"
 
 
 def _may_be_on_shared_disk(job: JobDefinition) -> bool:

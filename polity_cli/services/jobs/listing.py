@@ -15,7 +15,7 @@ from polity_cli.roles.run.slots.cron import current_datetime
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.services.jobs.inventory import added_jobs, catches_up
 from polity_cli.services.jobs.schedule import Schedule
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.stored import stored_job
 
 
 class _Variant(NamedTuple):
@@ -85,7 +85,7 @@ def _variants_in(work_by_node: Mapping[str, Sequence[WorkReport]]) -> dict[_Vari
 def _listed_job(variant: _Variant, failures: Mapping[str, str], own_node: str) -> ListedJob:
     own = None
     if variant.is_added and own_node in failures:
-        own = JobUnits.of(variant.role).definition()
+        own = stored_job(variant.role)
     return ListedJob(
         variant.role,
         variant.schedule,

@@ -13,8 +13,8 @@ from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.system.clock import Deadline
 
 _WHY_MISSING = {
-    OutputState.PRIVATE: "the output is private: run this command as root on {node}",
-    OutputState.NOT_KEPT: "{node} has not kept this output: try `{journal}` there",
+    OutputState.PRIVATE: "the output is private: run this command on {node}, as the user who added the job",
+    OutputState.NOT_KEPT: "{node} has not kept this output{try_journal}",
     OutputState.NOT_ADDED: (
         "the job was not added with `polity job add` on {node}: check cron's mail or the journal there"
     ),
@@ -22,7 +22,8 @@ _WHY_MISSING = {
         "`polity agent` on {node} cannot read the output: run this command as root there"
     ),
     OutputState.NO_ANSWER: (
-        "the output is on {node}, but `polity agent` does not answer: run this command as root there"
+        "the output is on {node}, but `polity agent` does not answer: run this command there, as the user "
+        "who added the job"
     ),
 }
 
@@ -60,6 +61,6 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
             output = fetch(session, settings, run.node, role, run.recorded, Deadline(QUERY_TIMEOUT_S))
         if output.state is OutputState.NO_ANSWER:
             silent.add(run.node)
-        yield AttemptLog(
-            run, output, _WHY_MISSING.get(output.state, "").format(node=run.node, journal=journal)
-        )
+        try_journal = "" if output.in_crontab else f": try `{journal}` there"
+        why = _WHY_MISSING.get(output.state, "").format(node=run.node, try_journal=try_journal)
+        yield AttemptLog(run, output, why)

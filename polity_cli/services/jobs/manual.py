@@ -1,13 +1,17 @@
 """Starts a job manually, for `polity job run`.
 
 systemd runs the job, so that it has the same environment as a scheduled run and survives the loss of the
-terminal. The unit sends its output back through a named pipe, and writes its result to a file.
+terminal. The unit sends its output back through a named pipe, and writes its result to a file. A job from a
+crontab runs in a session of its own instead, with cron's environment.
 """
 
 import fcntl
 import json
 import os
 import select
+import signal
+import subprocess
+import tempfile
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -24,13 +28,17 @@ from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.roles.run.slots.retries import described
 from polity_cli.roles.run.slots.runs import SlotOutcome, read_runs
 from polity_cli.roles.run.spec import RunSpec, Slot
+from polity_cli.services.jobs.cron_entries import environment_of
 from polity_cli.services.jobs.install import copy_drop_ins
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.programs import own_program
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 
+type Show = Callable[[bytes], object]
 _FOLDER = "/run/polity-job-manual"
 _POLL_S = 0.1
 """How often to check for the job's end and for Ctrl-C. A person does not notice this delay."""
@@ -81,10 +89,10 @@ def connect_to_terminal(role: str) -> list[int]:
     return []
 
 
-def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, Any] | None:
-    """Run the job, and return its report. If `stop` is set, return None and leave the job running.
+def start(role: str, show: Show, stop: Stop, cancels: Callable[[], bool]) -> dict[str, Any] | None:
+    """Run the job's unit, and return its report. Raises PolityError.
 
-    Raises PolityError.
+    If `stop` is set, return None. `cancels` then decides whether the job is stopped first.
     """
     units = JobUnits.of(role)
     report = Path(report_path(role))
@@ -103,7 +111,8 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
             copy_drop_ins(units)
             report.unlink(missing_ok=True)
             _start_and_stream_output(units.manual, pipe.fileno(), show, stop)
-            return None if stop.is_set() else dict(json.loads(report.read_bytes()))
+            if not stop.is_set():
+                return dict(json.loads(report.read_bytes()))
     except BlockingIOError:
         raise busy from None
     except (OSError, ValueError) as error:
@@ -112,14 +121,54 @@ def start(role: str, show: Callable[[bytes], object], stop: Stop) -> dict[str, A
             hint=f"run `journalctl -u {units.manual}` to see why, and `polity slots {shell_word(role)}` to "
             "see whether the job ran",
         ) from None
+    if cancels():
+        systemd.run("systemctl", "stop", "--", units.manual, timeout_s=None)
+    return None
 
 
-def stop_unit(role: str) -> None:
-    """Stop a manual run, and wait until it has exited. Raises Unfit."""
-    systemd.run("systemctl", "stop", "--", JobUnits.of(role).manual, timeout_s=None)
+def start_like_cron(role: str, show: Show, stop: Stop, cancels: Callable[[], bool]) -> dict[str, Any] | None:
+    """Like `start`, for a job from a crontab."""
+    file = JobFile.of(role)
+    environ = environment_of(file)
+    with tempfile.TemporaryDirectory() as folder:
+        report = Path(folder, "report")
+        try:
+            process = subprocess.Popen(
+                [*own_program(), "job", "from-cron", file.name, f"--report={report}"],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                cwd=environ["HOME"],
+                env=environ,
+                umask=0o022,
+                start_new_session=True,
+            )
+            _stream_until_exit(process, show, stop)
+            if not stop.is_set():
+                return dict(json.loads(report.read_bytes()))
+        except (OSError, ValueError) as error:
+            raise Unfit(
+                f"cannot get the result of {role}: {error}",
+                hint=f"run `polity slots {shell_word(role)}` to see whether the job ran",
+            ) from None
+        if cancels():
+            process.send_signal(signal.SIGTERM)
+            _stream_until_exit(process, show, Stop())
+        return None
 
 
-def _start_and_stream_output(unit: str, pipe: int, show: Callable[[bytes], object], stop: Stop) -> None:
+def _stream_until_exit(process: subprocess.Popen[bytes], show: Show, stop: Stop) -> None:
+    assert process.stdout is not None
+    while not stop.is_set():
+        if select.select([process.stdout], [], [], _POLL_S)[0]:
+            data = os.read(process.stdout.fileno(), 1 << 16)
+            if not data:
+                process.wait()
+                return
+            show(data)
+
+
+def _start_and_stream_output(unit: str, pipe: int, show: Show, stop: Stop) -> None:
     """Start the unit, and show what it writes until it is down."""
     running = run_in_thread("job", partial(systemd.run, "systemctl", "start", "--", unit, timeout_s=None))
     while not stop.is_set():

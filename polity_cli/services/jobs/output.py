@@ -1,7 +1,7 @@
 """Stores the last part of each attempt's output on the node that ran it, and serves it to other nodes.
 
-The directories belong to root, so no other user can redirect root's writes. Each file belongs to the user of
-`polity agent`, which serves it, unless the job's output is private.
+The directories belong to the user who added the job, so no other user can redirect root's writes. Each file
+belongs to the user of `polity agent`, which serves it, unless the job's output is private.
 """
 
 import os
@@ -17,7 +17,7 @@ from polity_cli.core.transport.questions import Body, decode, encode
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import belongs_to
 from polity_cli.services.jobs.names import OUTPUT_TOPIC
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.jobs.stored import output_folder, stored_job
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 
@@ -42,6 +42,8 @@ class Output(NamedTuple):
     state: OutputState
     tail: bytes = b""
     size: int = 0
+    in_crontab: bool = False
+    """Whether cron starts the job, so that no journal has the rest of the output."""
 
     @property
     def text(self) -> str:
@@ -51,8 +53,11 @@ class Output(NamedTuple):
     def of(body: Body | None) -> Output:
         """Read a saved file or another node's answer, either of which may be damaged."""
         match body:
-            case {"state": str(state), "tail": bytes(tail), "size": int(size)} if state in tuple(OutputState):
-                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)))
+            case {"state": str(state), "tail": bytes(tail), "size": int(size), **rest} if state in tuple(
+                OutputState
+            ):
+                in_crontab = rest.get("in_crontab") is True
+                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)), in_crontab)
         return Output(OutputState.UNREADABLE)
 
 
@@ -61,25 +66,26 @@ def save(job: JobDefinition, state_dir: str, slot: str, tail: bytes, size: int) 
 
     `slot` includes the attempt number. Raises OSError.
     """
-    folder = Path(JobUnits.of(job.role).output_folder)
-    for each in (folder.parent, folder):
+    folder = Path(output_folder(job))
+    if job.in_crontab and not folder.parent.exists():  # the job was removed during this run
+        return
+    for each in (folder,) if job.in_crontab else (folder.parent, folder):
         each.mkdir(exist_ok=True)
         each.chmod(0o755)  # whatever the job's umask
     others = [path for path in folder.iterdir() if path.name != slot]
     others.sort(key=os.path.getmtime, reverse=True)
     for old in others[KEPT_ATTEMPTS - 1 :]:
         old.unlink()
-    output = Output(OutputState.PRIVATE if job.is_private else OutputState.SHOWN, tail, size)
+    output = Output(OutputState.PRIVATE if job.is_private else OutputState.SHOWN, tail, size, job.in_crontab)
     files.replace(str(folder / slot), encode(output._asdict()), 0o600)
-    if not job.is_private:
+    if not job.is_private and not job.in_crontab:
         with suppress(FileNotFoundError):
             os.chown(folder / slot, os.stat(state_dir).st_uid, -1)
 
 
 def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:
     """Return what this node has kept of an attempt. Output that was private once stays private."""
-    units = JobUnits.of(role)
-    job = units.definition()
+    job = stored_job(role)
     if job is None or not belongs_to(job, settings):
         return Output(OutputState.NOT_ADDED)
     if job.is_private and not with_private:
@@ -87,9 +93,9 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
     if not _SLOT.fullmatch(slot):
         return Output(OutputState.NOT_KEPT)
     try:
-        output = Output.of(decode(Path(units.output_folder, slot).read_bytes()))
+        output = Output.of(decode(Path(output_folder(job), slot).read_bytes()))
     except FileNotFoundError:
-        return Output(OutputState.NOT_KEPT)
+        return Output(OutputState.NOT_KEPT, in_crontab=job.in_crontab)
     except OSError:
         return Output(OutputState.UNREADABLE)
     if output.state is OutputState.PRIVATE:

@@ -31,17 +31,19 @@ def account_of(user: str) -> pwd.struct_passwd:
 
 
 def command_of(job: JobDefinition) -> tuple[str, ...]:
-    """Return the command with which root runs the job. Each tool in it execs the next.
+    """Return the command with which root, or the owner of a crontab, runs the job.
 
-    Only root can raise limits, so they come first. The variables come last, so that no LD_PRELOAD reaches a
-    process of root. The command needs `carriers_of(job)` in its environment. Raises BadInput.
+    Each tool in it execs the next. Only root can raise limits, so they come first. The variables come last,
+    so that no LD_PRELOAD reaches a process of root. The command needs `carriers_of(job)` in its environment.
+    Raises BadInput.
     """
     public: dict[str, str] = {}
     prefix: list[str] = []
-    if job.has_cron_environment:
+    is_prepared_by_cron = job.in_crontab and account_of(job.user).pw_uid == 0
+    if job.has_cron_environment and not is_prepared_by_cron:
         public = system_variables(os.environ)
         prefix = _limits_prefix(account_of(job.user))
-    if job.has_cron_umask:
+    if job.has_cron_umask and not is_prepared_by_cron:
         prefix += _umask_prefix(account_of(job.user))
     argv = job.argv
     # The program may be on a disk that the job's service has not mounted yet. Starting it through env(1)
@@ -49,6 +51,11 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
     if public or job.env or job.chdir or job.with_service:
         argv = with_environment(job, public)
     return *prefix, *as_user(job.user, argv)
+
+
+def with_errors_on_stdout(argv: Sequence[str]) -> tuple[str, ...]:
+    """Return a command that runs `argv` without access to polity's own stderr."""
+    return _tool_path("sh"), "-c", 'exec "$@" 2>&1', "polity", *argv
 
 
 def carriers_of(job: JobDefinition) -> dict[str, str]:

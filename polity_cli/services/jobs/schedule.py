@@ -16,6 +16,7 @@ from polity_cli.roles.run.slots.cron import (
     times_of,
     zone_named,
 )
+from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.system.clock import DAY_S
 
 _COMPARED_RUNS = 60
@@ -90,6 +91,11 @@ class Schedule(NamedTuple):
         minutes = schedule_of(self.line).split()[0]
         is_hourly = times == times_of(f"{minutes} * * * *")
         return is_hourly and self.first_extra_of(other, now) is None
+
+    def has_local_zone(self, now: datetime) -> bool:
+        """Return whether the zone has the same times as this machine's, which is the only one for cron."""
+        day = int(now.timestamp() // DAY_S)
+        return self.zone == zone_name() or offsets_of(self.zone, day) == offsets_of(zone_name(), day)
 
     def shown(self, time: datetime) -> str:
         return time.astimezone(self.tzinfo).strftime("%a %Y-%m-%d %H:%M %Z")

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from polity_cli.agent.install import cron_daemon, existing
+from polity_cli.agent.install import existing
 from polity_cli.agent.install.command import AgentCommand, arguments_of
 from polity_cli.agent.install.crontab import Crontab
 from polity_cli.agent.install.plan import plan_installation, wanted_command
@@ -13,7 +13,7 @@ from polity_cli.agent.restart import record_redirect, record_state_dir
 from polity_cli.core.config.settings import load
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.services.jobs import environment
+from polity_cli.services.jobs import cron_daemon, environment
 from tests.support.homes import add_ledger
 from tests.support.homes import config_files as config_files
 from tests.support.homes import home as home

@@ -161,3 +161,9 @@ def test_the_hash_of_an_option_never_changes():
 @pytest.mark.parametrize(("option", "seconds"), [("", 0), ("--start-within 2h", 7200)])
 def test_an_added_job_reports_how_late_it_may_start(reported, option, seconds):
     assert reported(f"{BACKUP} {option} -- true").start_within_s == seconds
+
+
+def test_the_owner_of_a_crontab_is_not_compared_with_the_user_of_a_timer(reported):
+    timer = reported(f"{BACKUP} --user nobody true")
+    assert warnings(timer, reported(f"{BACKUP} true")._replace(user="ops")) == []
+    assert warnings(timer, reported(f"{BACKUP} --user daemon true")._replace(user="root")) != []

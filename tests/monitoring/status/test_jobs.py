@@ -157,3 +157,8 @@ def test_a_hint_has_the_complete_command_and_where_to_run_it(facts, report, part
 def test_a_run_whose_node_is_down_is_repeated_on_another():
     work = judged([job(SlotOutcome.CUT_OFF)], node(IN_CRONTAB), silent=["db2"])
     assert f"{RERUN} as ops on db1" in work.problems[0].hint
+
+
+def test_the_hint_for_a_missed_job_in_a_crontab_names_cron_and_the_job_commands():
+    hint = judged([job(slot=YESTERDAY)], node(ADDED._replace(user="ops"))).problems[0].hint
+    assert hint.startswith("check the crontabs and cron's mail. To run it now, run `polity job run ")

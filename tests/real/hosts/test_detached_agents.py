@@ -71,7 +71,7 @@ def test_the_job_runs_on_one_node_throughout_the_life_of_its_holder(site_of):
     mail = site.shared / "mail"
     job = "#!/bin/sh\nhostname >>/run/shared/report-$(($(date +%s) / 60))\n"
     ready = as_ops("polity voters --ready --wait --timeout 50")
-    monitor = as_ops(blocks("guides/elections", "crontab")[2].split(maxsplit=5)[5])
+    monitor = as_ops(blocks("guides/elections", "crontab")[1].split(maxsplit=5)[5])
     for host in site.hosts:
         install(host)
         start_serf(host)

@@ -12,9 +12,7 @@ import pytest
 from polity_cli.core.config.settings import load
 from polity_cli.core.wire.report import with_short_variable_hashes
 from polity_cli.doctor.jobs import check_jobs
-from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.services.jobs import env_files, install, upgrade
-from polity_cli.services.jobs.crontab import crontab_line
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import added_jobs, problems_of, report_of
 from polity_cli.services.jobs.schedule import Schedule
@@ -142,17 +140,6 @@ def test_lost_values_are_reported(node):
     apply(install.plan(UNITS, JOB, POLITY))
     os.unlink(UNITS.env_file(UNITS.definition()).path)
     assert "its --env values are lost" in dict(problems_of(UNITS.definition()))
-
-
-def test_a_crontab_entry_has_the_values_only_in_settings():
-    job = JOB._replace(
-        argv=("printenv", "A"), env=("A='s3cret' %\\",), schedule=Schedule("@daily", zone_name())
-    )
-    setting, entry = crontab_line(job, ["run"]).split("\n")
-    assert "s3cret" not in entry
-    command = entry.partition(" -- backup ")[2]
-    received = subprocess.check_output(["sh", "-c", command], env=dict([setting.split("=", 1)]), text=True)
-    assert received == "'s3cret' %\\\n"
 
 
 def test_an_upgrade_moves_the_values_and_changes_nothing_else(node):

@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -15,10 +14,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.group import cli
 from polity_cli.cli.jobs import add as job_add
 from polity_cli.core.config.settings import load
-from polity_cli.errors import BadInput
-from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.services.jobs import admission, install, output, unit_files
-from polity_cli.services.jobs.crontab import crontab_line
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.inventory import added_jobs, problems_of
 from polity_cli.services.jobs.output import KEPT_ATTEMPTS, Output, OutputState
@@ -28,6 +24,7 @@ from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import apply
 from tests.support import releases
+from tests.support.commands import NO_AGENT
 from tests.support.shapes import mismatches
 
 SETTINGS = load(environ={"POLITY_CONFIG": "/dev/null"})  # no fixture hides this machine's files yet
@@ -89,7 +86,7 @@ def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition
         monkeypatch.delenv(name)
     done = CliRunner().invoke(cli, words, catch_exceptions=False)
     assert added, done.output
-    return added[0]
+    return added[0]._replace(in_crontab=False)  # this machine has no systemd
 
 
 @pytest.mark.slow
@@ -171,29 +168,19 @@ def test_an_output_request_cannot_read_other_files(tmp_path: Path) -> None:
     assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {OutputState.NOT_ADDED}
 
 
-def test_arguments_are_quoted_safely_in_a_crontab() -> None:
-    job = JOB._replace(argv=ODD, schedule=Schedule("@daily", zone_name()))
-    command = crontab_line(job, ["printf", "%s\\n"]).removeprefix("0 0 * * *  root  ")
-    by_cron = re.sub(r"\\([\\%])|%.*", lambda found: found[1] or "", command)
-    assert tuple(subprocess.check_output(["sh", "-c", by_cron], text=True).splitlines()[-len(ODD) :]) == ODD
-    with pytest.raises(BadInput, match="line break"):
-        crontab_line(job._replace(argv=("echo", "a\nb")), ["polity"])
-
-
 @pytest.mark.parametrize(
     ("words", "code", "said"),
     [
-        ("--retries 2 true -x", 8, "--conflict-exit-code=0 --retries=2"),
+        ("--retries 2 true -x", 0, '"argv": ["true", "-x"]'),
         ("--at 03:00 true", 2, "--at '0 3 * * *'"),
         ("--time-zone ../Mars true", 2, "is not known on this node"),
         ("--user no-such-user true", 2, "has no user"),
         ("--retry-delay 5 true", 2, "without --retries"),
         ("--lease 5 --grace 9 true", 2, "cannot be used together"),
         ("no-such-program", 127, "no-such-program"),
-        ("--shell 'a | b' --env A=1 --chdir /", 8, '"crontab": "POLITY_ENV_1=A=1\\n0 0 * * *'),
-        ("--env 'A=1 ' true", 2, "cron drops the spaces"),
-        ("--env SHELL=/bin/bash --shell a", 8, '"argv": ["/bin/bash", "-c", "a"]'),
-        ("--chdir /bin ./sh", 8, '"argv": ["/bin/sh"]'),
+        ("--shell 'a && b' --env A=1 --chdir /", 0, '"crontab": "0 0 * * * '),
+        ("--env SHELL=/bin/bash --shell a", 0, '"argv": ["/bin/bash", "-c", "a"]'),
+        ("--chdir /bin ./sh", 0, '"argv": ["/bin/sh"]'),
         ("", 2, "has no command"),
         ("--shell ' '", 2, "has no command"),
         ("--shell dump all", 2, "cannot be used together"),
@@ -206,14 +193,18 @@ def test_arguments_are_quoted_safely_in_a_crontab() -> None:
         ("--with '' true", 2, "empty"),
         ("--with backup true", 2, "its own name"),
         ("--with db --chdir /on/its/disk true", 2, "cannot follow a service"),
-        ("--catch-up true", 2, "cron cannot catch up"),
+        ("--catch-up true", 2, "cannot catch up"),
         ("--with db no-such-program", 127, "no-such-program"),
     ],
 )
-def test_add_reports_the_expected_result_without_systemd(words: str, code: int, said: str) -> None:
-    done = CliRunner().invoke(cli, f"job add backup --json --at @daily {words}", catch_exceptions=False)
+def test_add_reports_the_expected_result_without_systemd(
+    words: str, code: int, said: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    command = f"job add backup --json --dry-run --rpc-addr {NO_AGENT} --at @daily {words}"
+    done = CliRunner().invoke(cli, command, catch_exceptions=False)
     answer = json.loads(done.stdout.splitlines()[0])
-    assert (answer["exit_code"], mismatches(answer)) == (code, [])
+    assert (answer.get("exit_code", 0), mismatches(answer)) == (code, [])
     assert said in done.stdout
 
 

@@ -71,8 +71,9 @@ def test_a_run_catches_up_if_its_timer_started_late(stamp, monkeypatch, started_
         seen.append((job.slot.is_catch_up, stamp.stat().st_mtime))
         return code
 
+    monkeypatch.setenv("CRON_TZ", "")  # `carry_out` sets it
     monkeypatch.setattr(supervise, "_run_captured", run)
     job = RunSpec("backup", CommandSpec(JOB.argv), slot=Slot(slot_at(due), JOB.schedule.line))
-    assert supervise.carry_out(JOB, job, Location(), is_manual=False) == code
+    assert supervise.carry_out(JOB, job, Location()) == code
     assert seen == [(is_catch_up, due - 1)]
     assert stamp.stat().st_mtime == (due - 1 if code else due)

@@ -2,6 +2,8 @@
 
 import os
 import re
+import subprocess
+from collections.abc import Mapping
 from contextlib import suppress
 from glob import glob
 from pathlib import Path
@@ -15,6 +17,8 @@ from polity_cli.system import systemd
 _DAEMONS = "cron", "crond", "cronie", "fcron"
 _DEFAULT_PATH = "/usr/bin:/bin"
 """That of Debian's cron. Others add to it, so a program that is found here is found there too."""
+_VERSION_WAIT_S = 10
+"""`polity --version` takes a fraction of a second. A slower one is not known to be broken."""
 
 
 def is_cron_running() -> bool:
@@ -40,6 +44,26 @@ def default_environment() -> dict[str, str]:
         "LOGNAME": account_name(os.geteuid()) or str(os.geteuid()),
         "SHELL": "/bin/sh",
     }
+
+
+def why_broken(program: str, variables: Mapping[str, str]) -> str:
+    """Return why cron could not start polity as `program`, or "". Its file can outlast its Python."""
+    environ = default_environment() | dict(variables)
+    try:
+        done = subprocess.run(
+            [environ["SHELL"], "-c", f"{program} --version"],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            cwd=environ["HOME"],
+            env=environ,
+            timeout=_VERSION_WAIT_S,
+        )
+    except OSError, subprocess.TimeoutExpired:
+        return ""
+    if done.returncode == 0:
+        return ""
+    return done.stderr.strip().rpartition("\n")[2] or f"exit status {done.returncode}"
 
 
 def _daemon_arguments() -> list[str] | None:
