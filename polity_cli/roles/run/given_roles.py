@@ -4,7 +4,6 @@ No work runs in such a term, because a run first starts a term of its own (`acqu
 """
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.handover import has_other_local_run
@@ -19,7 +18,7 @@ def was_given(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -
     """
     if disk_pins.is_request(tenure):
         return True
-    if not entry_of(tenure, 0, is_chosen=True).is_transfer:
+    if not tenure.is_transferred:
         return False
     log = session.tenures(seat, current=tenure, limit=2, deadline=deadline)
     if len(log) < 2 or not is_requested_move(log[0], log[1]):

@@ -10,7 +10,6 @@ from typing import NamedTuple, cast
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
@@ -135,7 +134,7 @@ class WorkLock:
         if not held.tenure.kind.expires:  # no node can have taken it over
             return True
         # A recall leaves a vacancy, which a node may have filled. A failover is a transfer, which skips it.
-        return later_terms <= 2 and not entry_of(current, 0, is_chosen=True).is_transfer
+        return later_terms <= 2 and not current.is_transferred
 
     def release(self, held: HeldRole, reason: str = WORK_GONE) -> None:
         """Release a lock after the service is confirmed to have stopped. Raises PolityError."""
