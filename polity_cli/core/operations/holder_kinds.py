@@ -50,7 +50,8 @@ def _has_had_lease(session: Session, seat: str, terms: Sequence[int], deadline: 
 
 def is_rescued_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether a job or a service held the role before a rescue erased its mark."""
-    return tenure.is_rescued and uses.needs_runs(session, role, deadline, trust_ledger=False)
+    use = uses.read(session, role, deadline, trust_ledger=False) if tenure.is_rescued else None
+    return use is not None and use.needs_runs
 
 
 def may_be_elected(tenure: Tenure) -> bool:
@@ -109,7 +110,7 @@ def was_transferred_from_run(log: Sequence[HistoryEntry]) -> bool | None:
         # A node transfers a role to itself when a run starts there. In this case the run uses --keep.
         if not entry.is_transfer or (before and before.holder == entry.holder):
             return False
-        if kind_of_claim(entry.after[ID_BYTES:]).expires:
+        if kind_of_claim(entry.after[ID_BYTES:]).needs_process:
             return True
         if before is None:
             break

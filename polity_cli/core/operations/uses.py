@@ -93,12 +93,6 @@ def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool 
     return _use_in(active_records(session, role, deadline), role)
 
 
-def needs_runs(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool = True) -> bool:
-    """Return whether a role is recorded as a job or a service. Raises PolityError."""
-    use = read(session, role, deadline, trust_ledger=trust_ledger)
-    return use is not None and use.needs_runs
-
-
 def is_service(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether a role is recorded as a service. A voter rarely has to ask. Raises PolityError."""
     if not _may_have_record(session, role, deadline, Kind.SERVICE):

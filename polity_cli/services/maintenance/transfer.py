@@ -162,7 +162,7 @@ class Transfer:
         )
         if not (is_alive and would_move):
             return is_service  # The transfer itself reports why nothing moves.
-        if not (is_service or tenure.kind.expires):
+        if not (is_service or tenure.kind.needs_process):
             return False
         wait_s = 0.0 if request.force else request.standby_wait_s
         view = self._view = read_target(session, seat, to, deadline, wait_s=wait_s)

@@ -1,5 +1,6 @@
 """Every command on a role in every state, from its holder n1 and from the other node n2."""
 
+import os
 import re
 from contextlib import ExitStack, contextmanager
 from itertools import count
@@ -17,44 +18,49 @@ from polity_cli.system.clock import Deadline
 from tests.cli.on_nodes import bootstrap_with_one_to_spare, run
 from tests.real.cluster.runs import running
 from tests.support.forked_commands import run_on
+from tests.support.needs import demand
+from tests.support.privileges import AS_NOBODY
 from tests.support.sessions import session_on
 
 TABLE = """
-                        elected  kept     halted   lock     idle     job      service  paused   pinned
-who                     0=/0=    0=/0=    0=/0=    0=/0=    4=/4=    0=/0=    0=/0=    4=/4=    0=/0=
-log                     0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
-slots                   4=/4=    4=/4=    4=/4=    4=/4=    0=/0=    0=/0=    4=/4=    0=/0=    4=/4=
-clear                   0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
-elect                   0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
-elect --take-over       0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
-elect --lease           0=/3=    0=/3=    0=/3=    3=/3=    0h/0o    3=/3=    0=/3=    3=/3=    0=/3=
-resign                  0-/3=    0-/3=    0-/3=    0-/3=    4=/4=    0-/3=    0-/3=    3=/3=    3=/3=
-recall                  0-/0-    0-/0-    0-/0-    0-/0-    4=/4=    0-/0-    0-/0-    3=/3=    3=/3=
-transfer                0o/0o    0o/0o    0o/0o    2=/2=    4=/4=    2=/2=    2=/2=    3=/3=    3=/3=
-transfer --force        0o/0o    0o/0o    0o/0o    0o/0o    4=/4=    0o/0o    0o/0o    3=/3=    3=/3=
-run                     2=/3=    0-/3=    3=/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
-run --slot-id           2=/3=    0-/3=    3=/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
-run --keep              0h/3=    0h/3=    3=/3=    3=/3=    0h/0o    3=/3=    3=/3=    3=/3=    3=/3=
-run --keep-on-failure   2=/3=    0-/3=    0-/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
-run --service           0-/3=    0-/3=    3=/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
-pause                   0P/0P    0P/0P    0P/0P    3=/3=    0P/0P    3=/3=    0P/0P    0=/0=    3=/3=
-pause --force           0P/0P    0P/0P    0P/0P    0P/0P    0P/0P    0P/0P    0P/0P    0=/0=    3=/3=
-resume                  0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0-/0-    0=/0=
-pin                     2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    3=/3=
-unpin                   2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    2=/2=    3u/3u
-service unblock --yes   0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
-rebalance               0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=    0=/0=
-forget                  3=/3=    3=/3=    3=/3=    3=/3=    0-/0-    3=/3=    3=/3=    3=/3=    3=/3=
-drain                   3=/3=    3=/3=    3=/3=    3=/3=    0=/0=    3=/3=    3=/3=    0=/0=    3=/3=
-drain --force           0-/0-    0-/0-    0-/0-    0-/0-    0=/0=    0-/0-    0-/0-    0=/0=    3=/3=
+                       elected leased kept   halted lock   manual sudo   idle   job    service paused pinned
+who                    0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  4=/4=  0=/0=  0=/0=   4=/4=  0=/0=
+log                    0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=   0=/0=  0=/0=
+slots                  4=/4=   4=/4=  4=/4=  4=/4=  4=/4=  4=/4=  4=/4=  0=/0=  0=/0=  4=/4=   0=/0=  4=/4=
+clear                  0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=   0=/0=  0=/0=
+elect                  0=/3=   0=/3=  0=/3=  0=/3=  3=/3=  3=/3=  3=/3=  0h/0o  3=/3=  0=/3=   3=/3=  0=/3=
+elect --take-over      0=/3=   0=/3=  0=/3=  0=/3=  3=/3=  3=/3=  3=/3=  0h/0o  3=/3=  0=/3=   3=/3=  0=/3=
+elect --lease          0=/3=   0=/3=  0=/3=  0=/3=  3=/3=  3=/3=  3=/3=  0h/0o  3=/3=  0=/3=   3=/3=  0=/3=
+resign                 0-/3=   0-/3=  0-/3=  0-/3=  0-/3=  0-/3=  0-/3=  4=/4=  0-/3=  0-/3=   3=/3=  3=/3=
+recall                 0-/0-   0-/0-  0-/0-  0-/0-  0-/0-  0-/0-  0-/0-  4=/4=  0-/0-  0-/0-   3=/3=  3=/3=
+transfer               0o/0o   0o/0o  0o/0o  0o/0o  2=/2=  2=/2=  2=/2=  4=/4=  2=/2=  2=/2=   3=/3=  3=/3=
+transfer --force       0o/0o   0o/0o  0o/0o  0o/0o  0o/0o  0o/0o  0o/0o  4=/4=  0o/0o  0o/0o   3=/3=  3=/3=
+run                    2=/3=   2=/2=  0-/3=  3=/3=  3=/3=  3=/3=  3=/3=  0-/0-  3=/3=  3=/3=   3=/3=  3=/3=
+run --slot-id          2=/3=   2=/3=  0-/3=  3=/3=  3=/3=  3=/3=  3=/3=  0-/0-  3=/3=  3=/3=   3=/3=  3=/3=
+run --keep             0h/3=   2=/2=  0h/3=  3=/3=  3=/3=  3=/3=  3=/3=  0h/0o  3=/3=  3=/3=   3=/3=  3=/3=
+run --keep-on-failure  2=/3=   2=/2=  0-/3=  0-/3=  3=/3=  3=/3=  3=/3=  0-/0-  3=/3=  3=/3=   3=/3=  3=/3=
+run --service          0-/3=   0-/3=  0-/3=  3=/3=  3=/3=  3=/3=  3=/3=  0-/0-  3=/3=  3=/3=   3=/3=  3=/3=
+pause                  0P/0P   0P/0P  0P/0P  0P/0P  3=/3=  3=/3=  3=/3=  0P/0P  3=/3=  0P/0P   0=/0=  3=/3=
+pause --force          0P/0P   0P/0P  0P/0P  0P/0P  0P/0P  0P/0P  0P/0P  0P/0P  0P/0P  0P/0P   0=/0=  3=/3=
+resume                 0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=   0-/0-  0=/0=
+pin                    2=/2=   2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=   2=/2=  3=/3=
+unpin                  2=/2=   2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=  2=/2=   2=/2=  3u/3u
+service unblock --yes  0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=   0=/0=  0=/0=
+rebalance              0=/0=   0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=  0=/0=   0=/0=  0=/0=
+forget                 3=/3=   3=/3=  3=/3=  3=/3=  3=/3=  3=/3=  3=/3=  0-/0-  3=/3=  3=/3=   3=/3=  3=/3=
+drain                  3=/3=   3=/3=  3=/3=  3=/3=  3=/3=  3=/3=  3=/3=  0=/0=  3=/3=  3=/3=   0=/0=  3=/3=
+drain --force          0-/0-   0-/0-  0-/0-  0-/0-  0-/0-  0-/0-  0-/0-  0=/0=  0-/0-  0-/0-   0=/0=  3=/3=
 """
 """Each cell has the result on n1, and then on n2: the exit status, and the holder afterwards.
 
 `=` is the same tenure as before, `-` is a new vacancy, and `P` is a pause. `h` is a new term of n1, and `o`
-is one of the other node. `u` means that the pin has ended. `idle` is a job between its runs, whereas `lock`,
-`job` and `service` are running. The pinned role has no supervisor, so `pin` and `unpin` get no confirmation.
+is one of the other node. `u` means that the pin has ended. `leased` is an election with --lease. `idle` is a
+job between its runs, whereas the locks, `job` and `service` are running. The lock `manual` has
+--no-take-over, and `sudo` is an ordinary user's lock around sudo. The pinned role has no supervisor, so `pin`
+and `unpin` get no confirmation.
 """
-STATES, *_ROWS = (re.split(" {2,}", line.strip()) for line in TABLE.strip().splitlines())
+_HEADING, *_LINES = TABLE.strip().splitlines()
+STATES, _ROWS = _HEADING.split(), [re.split(" {2,}", line) for line in _LINES]
 CELLS = {command: dict(zip(STATES, cells, strict=True)) for command, *cells in _ROWS}
 
 ARGUMENTS = {
@@ -75,18 +81,20 @@ ARGUMENTS = {
 }
 """The rest of the command line, unless it is only the role. LIMIT is short if the wait cannot succeed."""
 
-_IDLE_HOLDER = dict.fromkeys(("elected", "kept", "halted"), "elected, kept or halted role")
-_RUNNING = dict.fromkeys(("lock", "job", "service"), "running lock, job or service")
+_IDLE_HOLDER = dict.fromkeys(("elected", "leased", "kept", "halted"), "elected, kept or halted role")
+_TASKS = "lock", "manual", "sudo", "job"
+_RUNNING = dict.fromkeys((*_TASKS, "service"), "running lock, job or service")
 MENTIONS = {
     "resign": _IDLE_HOLDER | _RUNNING,
     "recall": _IDLE_HOLDER | _RUNNING,
     "transfer": _IDLE_HOLDER | _RUNNING,
     "drain": _IDLE_HOLDER | dict.fromkeys(_RUNNING, "Stop jobs, locks, and services"),
     "pause": _IDLE_HOLDER
-    | dict.fromkeys(("lock", "job"), "Stop a running job or lock")
+    | dict.fromkeys(_TASKS, "Stop a running job or lock")
     | {"service": "A service is stopped"},
     "run": {
         "elected": "If this node was elected, a service or --keep takes the role over",
+        "leased": "If this node was elected, a service or --keep takes the role over",
         "kept": "take over a role that this node has kept",
         "halted": "until a repetition succeeds",
     },
@@ -105,7 +113,14 @@ NOT_IN_TABLE = {
 ALWAYS_TESTED = "elected", "lock", "service", "paused"
 """Each state takes about half a minute, so only a release tests the others."""
 
-WORKING = {"lock": (), "job": ("--slot-id", "1"), "service": ("--service",), "pinned": ("--service",)}
+WORKING = {
+    "lock": (),
+    "manual": ("--no-take-over",),
+    "sudo": (),
+    "job": ("--slot-id", "1"),
+    "service": ("--service",),
+    "pinned": ("--service",),
+}
 _CHANGE_OTHER_REGISTERS = "elect --lease", "run --slot-id", "run --service"
 _numbers = count()
 
@@ -116,22 +131,37 @@ def nodes():
         yield bootstrap_with_one_to_spare(cluster)
 
 
+@pytest.fixture
+def sudo(tmp_path):
+    """A stand-in, because polity goes by the name. Its command can be stopped at the end of each case."""
+    path = tmp_path / "sudo"
+    path.write_text('#!/bin/sh\nexec "$@"\n')
+    path.chmod(0o755)
+    return str(path)
+
+
 @contextmanager
-def role_in(state, n1):
+def role_in(state, n1, sudo):
     """Yield a new role in this state, and leave nothing on n1 that a drain would find."""
     role = f"role{next(_numbers)}"
     with ExitStack() as stack:
         stack.callback(run_on, n1, "forget", role)
         stack.callback(run_on, n1, "recall", role)
         if state in WORKING:
-            words = role, *WORKING[state], "--check", "0.5", "sh", "-c", "echo up; exec sleep 600"
-            process = stack.enter_context(running(n1, *words))
+            prefix, user = ((sudo,), AS_NOBODY) if state == "sudo" else ((), ())
+            command = *prefix, "sh", "-c", "echo up; exec sleep 600"
+            words = role, *WORKING[state], "--check", "0.5", *command
+            process = stack.enter_context(running(n1, *words, user=user))
             stack.callback(process.communicate, timeout=60)
             stack.callback(process.terminate)
             assert process.stdout.readline() == "up\n"
+            with session_on(n1) as session:
+                assert session.tenure_of(role).kind.forbids_take_over == (state in ("manual", "sudo"))
         match state:
             case "elected":
                 run(n1, "elect", role, code=0)
+            case "leased":
+                run(n1, "elect", role, "--lease", "600", code=0)
             case "kept":
                 run(n1, "run", role, "--keep", "true", code=0)
             case "halted":
@@ -169,14 +199,14 @@ def change(before, after):
     return "=" if role == old_role else {None: "-", PAUSED: "P", "n1": "h", "n2": "o"}[role.holder]
 
 
-def results(nodes, session, state):
+def results(nodes, session, state, sudo):
     """Yield the exit status and the holder for each command and node. An untouched role is used again."""
     with ExitStack() as stack:
         role = None
         for command, row in CELLS.items():
             cell = []
             for node, expected in zip(nodes.nodes, row[state].split("/"), strict=False):
-                role = role or stack.enter_context(role_in(state, nodes["n1"]))
+                role = role or stack.enter_context(role_in(state, nodes["n1"], sudo))
                 line = f"{command} {ARGUMENTS.get(command, 'ROLE')}".replace("ROLE", role)
                 before = tenures_of(session, role)
                 done = run_on(node, *line.replace("LIMIT", "20" if expected[0] == "0" else "3").split())
@@ -196,9 +226,12 @@ def results(nodes, session, state):
     "state",
     [state if state in ALWAYS_TESTED else pytest.param(state, marks=pytest.mark.release) for state in STATES],
 )
-def test_each_command_has_its_status_and_leaves_its_holder(nodes, state):
+def test_each_command_has_its_status_and_leaves_its_holder(nodes, state, sudo):
+    if state == "sudo":
+        demand(None if os.geteuid() == 0 else "only root can run a lock as another user")
     with session_on(nodes["n3"]) as session:
-        assert dict(results(nodes, session, state)) == {command: row[state] for command, row in CELLS.items()}
+        found = dict(results(nodes, session, state, sudo))
+    assert found == {command: row[state] for command, row in CELLS.items()}
 
 
 @pytest.mark.parametrize("command", CELLS)

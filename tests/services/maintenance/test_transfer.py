@@ -7,12 +7,13 @@ import pytest
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.places import Place
-from polity_cli.core.consensus.tenure import PAUSED, VACANT
+from polity_cli.core.consensus.tenure import LEASED, MANUAL, OTHER_USER, PAUSED, SURVIVORS, VACANT
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import own_voter, uses
 from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import BadInput, Pinned, StillWorking
+from polity_cli.monitoring.status.idle import IdleCause, IdleRoles
 from polity_cli.monitoring.status.role_log import LoggedMove, move_of
 from polity_cli.monitoring.view import reader
 from polity_cli.roles.run import disk_pins, pins
@@ -92,6 +93,29 @@ def test_an_elected_role_and_a_lock_without_a_waiter_move_permanently(cluster, i
     cluster.session("n1").elect("other", leased=is_lock)
     tenure, _ = transfer(cluster, role="other", force=is_lock)
     assert (tenure.holder, tenure.kind.expires) == ("n2", False)
+
+
+@pytest.mark.parametrize("mark", [LEASED, MANUAL, OTHER_USER, SURVIVORS])
+def test_a_running_lock_of_any_kind_is_transferred_only_to_a_waiter(cluster, mark):
+    n1 = cluster.session("n1")
+    held = n1.elect("other", mark=mark).tenure
+    with pytest.raises(BadInput, match="n2 is not a standby for other"):
+        transfer(cluster, role="other", standby_wait_s=0)
+    assert n1.tenure_of("other") == held
+    cluster.session("n2").leases.renew_place(
+        "other", Place("n2", 0, 2, 0), 600, deadline=operation_deadline()
+    )
+    tenure, _ = transfer(cluster, role="other")
+    assert (tenure.holder, tenure.kind.expires) == ("n2", True)
+
+
+@pytest.mark.parametrize("mark", [LEASED, MANUAL, OTHER_USER, SURVIVORS])
+def test_a_lock_of_any_kind_is_idle_after_a_forced_transfer_without_a_waiter(cluster, mark):
+    n1 = cluster.session("n1")
+    n1.elect("other", mark=mark)
+    tenure, _ = transfer(cluster, role="other", force=True)
+    idle_roles = IdleRoles(lambda: n1.tenures("other", limit=1)[0].at + 60)
+    assert idle_roles.find(n1, {"other": tenure}, 10) == {"other": IdleCause.NO_RUN}
 
 
 def test_a_target_without_a_report_is_refused_only_if_it_ignores_pings(cluster, reports):

@@ -5,7 +5,6 @@ from math import inf
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ID_BYTES
-from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.places import RoleQueue, UnfitNote
 from polity_cli.core.consensus.tenure import Tenure, kind_of_claim
@@ -141,10 +140,9 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         return None
     if disk_pins.is_request(tenure):
         return tenure
-    if not entry_of(tenure, 0, is_chosen=True).is_transfer:
+    if not tenure.is_transferred:
         return None
-    was_held_by_run = kind_of_claim(tenure.after[ID_BYTES:]).expires
-    if not (needs_run or was_held_by_run):
+    if not (needs_run or kind_of_claim(tenure.after[ID_BYTES:]).needs_process):
         return None
     if tenure.kind.expires:  # Another run on this node may have won it, and still be waiting for its lease.
         return tenure if was_given(session, seat, tenure, deadline) else None
