@@ -1,6 +1,6 @@
 """The steps of replacing a holder, which `take_over.py` and `leased_election.py` put in their own order."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
 from polity_cli.core.client.explain import manual_release_hint, recall_command
@@ -79,7 +79,7 @@ class TakeOverAttempt:
         """Return why the voters' state protects the holder, if it does. Raises Drained for this node."""
         session = self._session
         with self._asking_voters():
-            if protection := why_protected(session, self.seat, self.old, self.deadline):
+            if protection := why_protected(session, self.seat, self.old, lambda: self.deadline):
                 return protection
             if is_drained(session, session.node, self.deadline, role=self.seat, retry=self._request.retry):
                 raise drained(session.node)
@@ -137,27 +137,30 @@ class TakeOverAttempt:
             raise self.out_of_time from None
 
 
-def why_protected(session: Session, seat: str, old: Tenure, deadline: Deadline) -> str | None:
-    """Return what forbids replacing the holder of a seat, if anything. Each answer comes from a quorum."""
+def why_protected(session: Session, seat: str, old: Tenure, deadline: Callable[[], Deadline]) -> str | None:
+    """Return what forbids replacing the holder of a seat, if anything.
+
+    Each answer comes from a quorum, within the time that `deadline` returns for it.
+    """
     assert old.holder is not None
     role, _ = split_seat(seat)
     # A pin is a tenure of the work lock, which only managed services have.
-    if old.is_pinned or not session.tenure_of(lock_of(seat), deadline=deadline).is_vacant:
+    if old.is_pinned or not session.tenure_of(lock_of(seat), deadline=deadline()).is_vacant:
         return "its service is pinned or may still be running; see `polity status`"
     if old.kind.forbids_take_over:
         return f"a lock holds it, whose command may still be running; {manual_release_hint(seat, old)}"
     # The role's use may be out of date, so it counts only if the tenure cannot tell.
-    if old.kind.needs_process or is_rescued_run(session, role, old, deadline):
+    if old.kind.needs_process or is_rescued_run(session, role, old, deadline()):
         return (
             "a lock, a job or a service holds it, and only another of those can replace it. If "
             f"{old.holder} is permanently down, release the role with `{recall_command(seat, old)}`"
         )
-    if role != seat and session.tenure_of(role, deadline=deadline).is_paused:
+    if role != seat and session.tenure_of(role, deadline=deadline()).is_paused:
         return "it is paused; see `polity status`"
     # A node that is drained for a reboot may keep a role on purpose, such as the lock for reboots.
-    if is_drained(session, old.holder, deadline, role=seat):
+    if is_drained(session, old.holder, deadline(), role=seat):
         return f"{old.holder} is drained for maintenance; see `polity status`"
-    has_run = any(lease.left_s or lease.older_s for lease in session.leases.latest(seat, deadline=deadline))
-    if has_run or read_lease(session, seat, deadline).left_s:
+    leases = session.leases.latest(seat, deadline=deadline())
+    if any(lease.left_s or lease.older_s for lease in leases) or read_lease(session, seat, deadline()).left_s:
         return "a lease on it has not expired; see `polity status`"
     return None

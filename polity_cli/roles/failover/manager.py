@@ -12,6 +12,8 @@ while the machine is suspended, so observations from before a suspend count as o
 import logging
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, closing, suppress
+from functools import partial
+from math import inf
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
@@ -22,6 +24,7 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.election.attempt import why_protected
 from polity_cli.core.election.leases import read_lease
 from polity_cli.core.election.timing import SETTLE_S
 from polity_cli.core.operations import own_voter
@@ -68,8 +71,8 @@ class FailoverManager:
         self.schedule = QuerySchedule(self._policies, settings.reconcile.tend_every_s)
         self._alive: frozenset[str] = frozenset()
         self._fetched_voters: VoterList | None = None
-        self._next_fetch_s = float("-inf")
-        self._members_read_s = self._nodes_counted_at_s = float("-inf")
+        self._next_fetch_s = -inf
+        self._members_read_s = self._nodes_counted_at_s = -inf
         self._quorum_since_s = boottime_s() - (SETTLE_S if is_settled else 0.0)
         self._observed_s = boottime_s()
 
@@ -260,12 +263,7 @@ class FailoverManager:
         # If the role changes hands now, its new view starts without this backoff.
         self._views[role] = rules.back_off(view, boottime_s() + OPERATION_S)
         try:
-            name = own_voter.name_of(session, role)
-            if action is Action.REPLACE and (
-                left_s := read_lease(session, name, new_deadline(session)).left_s
-            ):
-                self._views[role] = view._replace(retry_s=boottime_s() + left_s)
-                logger.info("%s: not taken over, because its lease runs for another %d s", role, left_s)
+            if action is Action.REPLACE and self._is_protected(session, role, view):
                 return
             if policy.candidate and is_drained(session, session.node, new_deadline(session), role=role):
                 self._views[role] = rules.back_off(view, boottime_s())
@@ -288,6 +286,20 @@ class FailoverManager:
                 error,
                 extra=occurrence(failures),
             )
+
+    def _is_protected(self, session: Session, role: str, view: RoleView) -> bool:
+        """Return whether the holder keeps the role, and if so, plan when to ask again. Raises PolityError."""
+        name, deadline = own_voter.name_of(session, role), partial(new_deadline, session)
+        if not (why := why_protected(session, name, view.tenure, deadline)):
+            return False
+        logger.log(
+            logging.DEBUG if view.failures else logging.INFO, "%s: not taken over, because %s", role, why
+        )
+        # A mark lasts for its whole term, and a lease shows when it ends. Other causes can end at any time.
+        wait_s = inf if view.tenure.kind.needs_process else read_lease(session, name, deadline()).left_s
+        now_s = boottime_s()
+        self._views[role] = view._replace(retry_s=now_s + wait_s) if wait_s else rules.back_off(view, now_s)
+        return True
 
     def _log_outcome(self, node: str, role: str, outcome: Outcome, old: Tenure) -> None:
         assert outcome.tenure is not None

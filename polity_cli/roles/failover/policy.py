@@ -80,7 +80,8 @@ class RoleView(NamedTuple):
     """What a node has observed of a role over time.
 
     `since_s` is when the role entered its state, `observed_s` the last observation, `attempt_s` the last sign
-    of an attempt by any node. After `failures` attempts of its own, this node waits until `retry_s`.
+    of an attempt by any node. After `failures` attempts of its own, this node waits until `retry_s`, which
+    is infinite if it will never replace this holder.
     """
 
     tenure: Tenure
@@ -129,7 +130,7 @@ def next_action(
             # A node that gave up or lost the role lets the others go first.
             due_s = view.since_s + (2 * VACANCY_DELAY_S if view.was_held_here else VACANCY_DELAY_S)
         case _:
-            if not policy.recall:
+            if not policy.recall or view.retry_s == math.inf:
                 return None
             action = Action.REPLACE
             delay_s = policy.takeover_delay

@@ -142,7 +142,7 @@ def test_a_service_stays_after_a_rescue_has_removed_the_mark_of_its_lease(five):
     session = five.session("n1")
     record_service(session)
     held = session.tenure_of("report")
-    assert attempt.why_protected(session, "report", held._replace(after=held.claim), Deadline(5))
+    assert attempt.why_protected(session, "report", held._replace(after=held.claim), lambda: Deadline(5))
 
 
 def test_a_drained_node_does_not_take_over(five):

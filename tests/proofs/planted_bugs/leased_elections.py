@@ -11,7 +11,6 @@ from polity_cli.core.election import attempt, leased_election, leases
 from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.operations import holder_kinds
-from polity_cli.roles.failover import manager
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs.checks import Finding
 from tests.proofs.planted_bugs.registry import bug
@@ -105,4 +104,4 @@ def a_take_over_replaces_a_holder_during_its_lease(patch):
 
 @bug(LeasedElections("E21", cron.an_agent_fails_over))
 def an_agent_replaces_a_holder_during_its_lease(patch):
-    patch.setattr(manager, "read_lease", lambda *_: Leased())
+    patch.setattr(attempt, "read_lease", lambda *_: Leased())

@@ -17,9 +17,12 @@ from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.operations import own_voter
 from polity_cli.core.wire.report import NodeReport
 from polity_cli.monitoring.reports.store import ReportStore
+from polity_cli.roles.failover import manager
+from polity_cli.roles.failover import policy as rules
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs.checks import Finding
 from tests.proofs.planted_bugs.registry import bug
+from tests.proofs.simulation import agent_failover as agents
 from tests.proofs.simulation import take_over
 from tests.proofs.simulation import take_over_turns as turns
 
@@ -56,6 +59,22 @@ class Turns:
             except Violation as violation:
                 return Finding(f"seed {seed}", str(violation))
         return Finding("2 schedules")
+
+
+@dataclass(frozen=True)
+class AgentFailover:
+    """Runs a scenario of `simulation/agent_failover.py`."""
+
+    breaks: str
+    scenario: Callable
+    name: ClassVar = "failover by agents"
+
+    def run(self, *, with_trace=True):
+        try:
+            agents.simulate(self.scenario, candidate=False)
+        except Violation as violation:
+            return Finding("1 schedule", str(violation))
+        return Finding("1 schedule")
 
 
 def _drop_guards(patch, **guards):
@@ -234,3 +253,27 @@ def a_candidate_waits_for_its_turn_although_the_term_has_ended(patch):
 def a_candidate_polls_all_members(patch):
     shipped = Session.status_of
     patch.setattr(Session, "status_of", lambda it, _: shipped(it, [node.name for node in it.members()]))
+
+
+@bug(AgentFailover("AF1", agents.a_run_holds_the_role))
+def an_agent_recalls_a_run_whose_node_serf_has_lost(patch):
+    patch.setattr(manager, "why_protected", lambda *_: None)
+
+
+@bug(AgentFailover("AF1", agents.the_holder_is_drained))
+def an_agent_never_asks_again_about_a_protected_holder(patch):
+    patch.setattr(rules, "back_off", lambda view, _: view._replace(retry_s=inf))
+
+
+@bug(AgentFailover("AF2", agents.the_voters_are_slow))
+def an_agents_reads_share_one_deadline(patch):
+    def why_protected(session, seat, old, deadline):
+        shared = deadline()
+        return attempt.why_protected(session, seat, old, lambda: shared)
+
+    patch.setattr(manager, "why_protected", why_protected)
+
+
+@bug(AgentFailover("AF3", agents.a_run_holds_the_role))
+def an_agent_keeps_asking_about_a_run(patch):
+    patch.setattr(manager, "inf", 1e9)

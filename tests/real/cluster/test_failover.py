@@ -30,11 +30,6 @@ only_if = 'test "$POLITY_NODE" = LAST || test "$POLITY_NODE" = n1'
 [roles.nobodys]
 candidate = true
 only_if = ["false"]
-
-[roles.job]
-candidate = false
-recall = true
-takeover_delay = 5
 """
 
 

@@ -59,13 +59,7 @@ def test_only_roles_of_the_minority_are_taken_over(networks: None, tmp_path: Pat
         assert now["theirs"]["term"] == before["theirs"] + 2, "no node may take it back"
 
 
-WAITING = """
-[roles.job]
-candidate = false
-recall = true
-takeover_delay = 5
-"""
-BOUNDS = ("--check", "0.5", "--grace", "2.5", "--kill-grace", "1", "--no-take-over")
+BOUNDS = ("--check", "0.5", "--grace", "2.5", "--kill-grace", "1")
 
 
 def clock(path: Path) -> tuple[str, ...]:
@@ -83,12 +77,10 @@ def test_a_command_on_an_isolated_node_ends_before_another_node_starts_it(
     networks: None, tmp_path: Path, sudo: str
 ) -> None:
     """With --no-new-privileges this holds even if the command tries to become root."""
-    config = tmp_path / "polity.toml"
-    config.write_text(WAITING)
     shell, option, text = clock(tmp_path / "n1")
     text = f"{sudo} timeout -s KILL 40 {shell} {option} '{text}' || {{ {text}; }}"
     line = ("run", "job", "--no-new-privileges", *BOUNDS, "--", shell, option, text)
-    with NetCluster(5, env={"POLITY_CONFIG": str(config)}) as cluster:
+    with NetCluster(5) as cluster:
         n1, n2, n3, _, _ = cluster.nodes
         assert n1.polity("found", "--expect", "5", "--wait").returncode == OK
         with n1.popen(*line, user=AS_NOBODY) as first:

@@ -14,11 +14,11 @@ from tests.proofs.checkers.runs import Event
 from tests.real.cluster.commands import OK, ask
 from tests.real.cluster.heartbeats import wait_for_heartbeats
 from tests.real.netns.cluster import NetCluster
-from tests.real.netns.supervised_runs import SupervisedRuns, config
+from tests.real.netns.supervised_runs import TEND, SupervisedRuns
 
 HOLDERS = {"machine": "n1", "runner": "n3", "watchdog": "n4", "serf": "n5", "agent": "n6"}
 """Which process is paused on which node. Each has a role of this name; n2 waits for most of these roles."""
-GRACE_S, KILL_GRACE_S, TAKEOVER_S = 6.0, 2.0, 10.0
+GRACE_S, KILL_GRACE_S, RECALL_S = 6.0, 2.0, 10.0
 BOUNDS = ("--check", "1", "--grace", f"{GRACE_S}", "--kill-grace", f"{KILL_GRACE_S}", "--no-take-over")
 ASLEEP_S = 30.0
 BUSY_S = 1.5
@@ -29,9 +29,8 @@ BUSY_S = 1.5
 @pytest.mark.alone
 def test_the_command_of_a_paused_node_never_overlaps_with_another(networks: None, tmp_path: Path) -> None:
     nodes_of = {role: (name,) if role == "watchdog" else (name, "n2") for role, name in HOLDERS.items()}
-    env = config(tmp_path, nodes_of, TAKEOVER_S)
     # Three of seven voters are paused, so the others are just a quorum.
-    with NetCluster(7, env=env) as cluster, SupervisedRuns(cluster, tmp_path, nodes_of, BOUNDS) as runs:
+    with NetCluster(7, env=TEND) as cluster, SupervisedRuns(cluster, tmp_path, nodes_of, BOUNDS) as runs:
         assert cluster["n1"].polity("found", "--expect", "7", "--wait").returncode == OK
 
         def heartbeats(role: str, name: str, kind: str = "beat") -> list[Event]:
@@ -50,6 +49,9 @@ def test_the_command_of_a_paused_node_never_overlaps_with_another(networks: None
         asleep_s = boottime_s()
         assert ask(cluster["n2"], "recall", "watchdog").code == OK
         try:
+            time.sleep(RECALL_S)
+            for role in ("machine", "serf"):
+                assert ask(cluster["n2"], "recall", role).code == OK
             for role in ("machine", "serf"):
                 wait_for(lambda role=role: heartbeats(role, "n2"), ASLEEP_S, f"n2 to take over {role}")
             assert not heartbeats("runner", "n2"), (
@@ -74,8 +76,8 @@ def test_the_command_of_a_paused_node_never_overlaps_with_another(networks: None
 
         successor_s = heartbeats("machine", "n2")[0].at  # of a role with the same lease
         assert heartbeats("runner", "n3")[-1].at < successor_s, "the watchdog needs no runner"
-        # The polity agent carries the renewals, until the failover table recalls the role.
-        assert asleep_s + TAKEOVER_S < heartbeats("serf", "n5")[-1].at < heartbeats("serf", "n2")[0].at
+        # The polity agent carries the renewals, until the role is recalled.
+        assert asleep_s + RECALL_S < heartbeats("serf", "n5")[-1].at < heartbeats("serf", "n2")[0].at
         assert heartbeats("watchdog", "n4")[-1].at < successor_s, "the runner needs no watchdog"
         assert not Path(f"/proc/{watchdog}").exists(), (
             "the watchdog must be killed with the command that it did not end"

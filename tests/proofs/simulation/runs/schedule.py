@@ -21,9 +21,11 @@ import pytest
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import load
 from polity_cli.core.consensus import messages as m
+from polity_cli.core.election.leases import read_lease
 from polity_cli.core.membership import voters
 from polity_cli.core.wire import codec
 from polity_cli.errors import PolityError
+from polity_cli.roles.failover import manager
 from polity_cli.roles.failover.service import FailoverService
 from polity_cli.roles.run import command_runs
 from polity_cli.roles.run.holding import runner
@@ -125,6 +127,7 @@ class Simulation:
 
     def _set_up(self, patch: pytest.MonkeyPatch) -> None:
         self.environment.set_up(patch)
+        patch.setattr(manager, "why_protected", _only_an_election_is_protected)
 
     def _commands(self) -> list[tuple[str, int, float]]:
         return [call.watchdog.command() for call in self.calls if call.watchdog and call.watchdog.is_running]
@@ -456,6 +459,11 @@ def simulate(seed: int, schedule: Schedule | None = None, make=Simulation) -> Si
                 error.add_note(f"seed {seed}")
             raise
     return simulation
+
+
+def _only_an_election_is_protected(session, seat, old, deadline):
+    """Let agents recall runs, as those of 0.13.0 do. Runs must be safe whoever takes their role, and when."""
+    return "its lease has not expired" if read_lease(session, seat, deadline()).left_s else None
 
 
 class Totals(NamedTuple):
