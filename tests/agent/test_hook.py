@@ -349,14 +349,15 @@ def test_a_member_event_starts_the_failover_process_if_there_are_roles(
 @pytest.mark.parametrize(
     ("text", "role", "is_vacant", "is_started"),
     [
-        ("[roles.x]", "x", True, True),
-        ("[roles.x]", "x", False, False),
-        ("[roles.x]", "y", True, False),
+        ("[roles.x]\ncandidate = true", "x", True, True),
+        ("[roles.x]\ncandidate = true", "x", False, False),
+        ("[roles.x]\ncandidate = true", "y", True, False),
         ("[roles.x]\ncandidate = false", "x", True, False),
         ("[roles.x]\npriority = 1", "x", True, False),
+        ("[roles.x]", "x", True, False),
         ("[voters]", "x", True, False),
     ],
-    ids=["candidate", "held", "another role", "no candidate", "restriction", "no roles"],
+    ids=["candidate", "held", "another role", "no candidate", "restriction", "empty", "no roles"],
 )
 def test_an_announced_vacancy_starts_the_failover_process_on_candidates(
     bootstrapped: HookNode,

@@ -54,7 +54,7 @@ def test_with_an_agent_only_the_tag_is_needed() -> None:
 
 def test_configured_roles_need_a_handler_for_member_events(tmp_path: Path) -> None:
     config = tmp_path / "polity.toml"
-    config.write_text("[roles.primary]\n")
+    config.write_text("[roles.primary]\ncandidate = true\n")
     made = json.loads(polity("serf-config", "--state-dir", "/x", "--config", str(config)).stdout)
     query, user, members = made["event_handlers"]
     events, _, command = members.partition("=")

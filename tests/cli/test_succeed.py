@@ -10,5 +10,5 @@ def test_only_configured_roles_need_an_agent(tmp_path: Path) -> None:
     assert (none.returncode, none.stdout) == (0, "")
     assert "nothing to do" in none.stderr
     config = tmp_path / "polity.toml"
-    config.write_text("[roles.primary]\n")
+    config.write_text("[roles.primary]\ncandidate = true\n")
     assert polity("succeed", "--config", str(config)).returncode == 7

@@ -33,7 +33,7 @@ def test_a_role_that_no_hook_takes_over_is_a_finding(
     tmp_path: Path, handlers: dict[str, str], is_used: bool
 ) -> None:
     """Without a hook, an agent is expected to do it."""
-    found = list(check_tables(settings(tmp_path, "[roles.primary]\n"), "n1", handlers))
+    found = list(check_tables(settings(tmp_path, "[roles.primary]\ncandidate = true\n"), "n1", handlers))
     assert [finding.check for finding in found] == ([] if is_used else ["succession"])
     assert all("[roles.primary]" in finding.text for finding in found)
 
@@ -53,7 +53,7 @@ def test_a_missing_webhook_secret_is_a_finding(tmp_path: Path) -> None:
 
 
 def test_an_agent_running_alongside_the_hook_uses_the_tables(tmp_path: Path) -> None:
-    table = settings(tmp_path, '[watch]\nexec = "true"\n[roles.primary]\n')
+    table = settings(tmp_path, '[watch]\nexec = "true"\n[roles.primary]\ncandidate = true\n')
     place = table.state_dir, table.namespace, "n1"
     lock = lock_failover(*place)
     assert lock is not None

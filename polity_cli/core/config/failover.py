@@ -11,10 +11,7 @@ from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadConfiguration, BadInput
 
 DEFAULT_DELAY_S = 60.0
-"""The default `takeover_delay`.
-
-It is longer than a `polity run` command with default limits keeps running after its node loses the quorum.
-"""
+"""The default `takeover_delay`. It is longer than a restart of Serf."""
 MAX_PRIORITY = 100
 
 _COMMAND = "a command, either a list of arguments or a string for /bin/sh"
@@ -54,9 +51,8 @@ class FailoverPolicy(NamedTuple):
 
 
 def is_candidate_table(table: Mapping[str, object]) -> bool:
-    """Return whether a [roles.NAME] table makes the agent request the role. An empty one has no other use."""
-    only_restricts = bool(table) and table.keys() <= _RESTRICTIONS
-    return bool(table.get("candidate", not only_restricts))
+    """Return whether a [roles.NAME] table makes the agent request the role."""
+    return bool(table.get("candidate", table.keys() - _RESTRICTIONS))
 
 
 def failover_policies(tables: dict[str, object], path: str) -> tuple[FailoverPolicy, ...]:

@@ -35,7 +35,7 @@ only_if = "test -e /fit"
 """
     found = load_text(tmp_path, text)
     assert found.roles == (
-        FailoverPolicy("backup", True, True, 60.0, 0, (), 5.0),
+        FailoverPolicy("backup", False, False, 60.0, 0, (), 5.0),
         FailoverPolicy("primary", True, True, 90, 2, ("/bin/is-fit", "now"), 1.5),
         FailoverPolicy("web front", False, True),
         FailoverPolicy("none", False, False),

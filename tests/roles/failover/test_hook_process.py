@@ -17,7 +17,7 @@ from tests.support.commands import NO_AGENT
 def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The configuration file; the hook's log is the file `log` beside it."""
     path = tmp_path / "polity.toml"
-    path.write_text("[roles.primary]\n")
+    path.write_text("[roles.primary]\ncandidate = true\n")
     monkeypatch.setenv("POLITY_CONFIG", str(path))
     monkeypatch.setenv("SERF_RPC_ADDR", NO_AGENT)  # the process sets a tag on the Serf agent that it finds
     monkeypatch.setenv("POLITY_HOOK_LOG", str(tmp_path / "log"))

@@ -36,7 +36,7 @@ def actions_of(cluster, table):
         ({"priority": 1, "candidate": True}, True),
         ({"priority": 1, "takeover_delay": 5}, True),
         ({"priority": 1, "recall": True}, True),
-        ({}, True),
+        ({}, False),
     ],
 )
 def test_only_a_table_that_enables_failover_requests_a_new_role(with_job, table, is_requested):
