@@ -48,7 +48,6 @@ ONLY_COMMANDS = {
     "roles/run/releasing/release.py:_report_halt": "only a command has --keep-on-failure",
     "roles/run/releasing/release.py:_why_halted": "only a command has --keep-on-failure",
     "roles/run/conflicts.py:halted_here_error": "only a command has --keep-on-failure",
-    "roles/run/use.py:check_recorded_kind": "only a command follows the recorded use",
     "roles/run/halts.py": "the holder of a halted role is always a command",
     "roles/run/reasons.py": "the reasons in a role's log are protocol",
     "roles/run/waiting/reload.py": "a block reloads no settings",

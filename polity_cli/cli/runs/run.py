@@ -149,8 +149,7 @@ def _check_duration(ctx: click.Context, param: click.Parameter, value: float | N
     "--service",
     is_flag=True,
     help="CMD is a server, which should always run on some node. Implies --wait. A drain or a pause stops it "
-    "instead of waiting for it, and `polity status` reports when it is down. Until `polity forget ROLE`, "
-    "--wait then means --service for ROLE.",
+    "instead of waiting for it, and `polity status` reports when it is down.",
 )
 @click.option("--keep", is_flag=True, help="Keep ROLE after CMD exits.")
 @click.option(
@@ -336,9 +335,10 @@ def run(
         keep_option = _keep_option(holding)
         slot = _slot(slots.line, slots.slot_id, keep_option)
         health_check = health_of(*health)
+        background_option = _background_option(process)
         spec = RunSpec(
             role,
-            _command(argv, options, process),
+            _command(argv, options, process, is_service=holding.service),
             bounds,
             slot,
             reason=holding.reason,
@@ -353,10 +353,10 @@ def run(
             health=health_check,
             max_runtime_s=process.max_runtime or inf,
             seats=holding.seats,
+            is_service=holding.service,
         )
-        if holding.service:
-            _check_service(spec, keep_option)
-            spec = spec.as_service()
+        if holding.service and (option := "a slot" if slot else keep_option or background_option):
+            raise _not_for_a_service(option)
         if process.leave_running:
             _check_leave_running(spec, slots.retries)
         spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
@@ -421,31 +421,39 @@ def _check_attempts(slot: Slot | None, option: str) -> None:
         check_id_for_attempts(slot.name, option)
 
 
-def _command(argv: tuple[str, ...], options: Options, process: ProcessOptions) -> CommandSpec:
-    """Return the command, with the rules for its background processes. Raises BadInput."""
-    is_given = click.get_current_context().get_parameter_source("linger") is not ParameterSource.DEFAULT
-    if is_given and process.leave_running:
+def _command(
+    argv: tuple[str, ...], options: Options, process: ProcessOptions, *, is_service: bool
+) -> CommandSpec:
+    """Return the command. For a service, waiting for background processes would delay a failover."""
+    return CommandSpec(
+        argv,
+        options.location.args(),
+        process.stop_signal,
+        linger_s=0.0 if is_service or process.leave_running else process.linger,
+        leaves_running=process.leave_running,
+        changes_user=changes_user(argv[0]),
+    )
+
+
+def _background_option(process: ProcessOptions) -> str | None:
+    """Return the option that was given for background processes, if any. Raises BadInput for both."""
+    if click.get_current_context().get_parameter_source("linger") is ParameterSource.DEFAULT:
+        return "--leave-running" if process.leave_running else None
+    if process.leave_running:
         raise BadInput(
             "--leave-running and --linger cannot be used together",
             hint="use --leave-running for a server that should keep running, or --linger for background "
             "processes that need time to finish",
         )
-    command = CommandSpec(
-        argv, options.location.args(), process.stop_signal, changes_user=changes_user(argv[0])
+    return "--linger"
+
+
+def _not_for_a_service(option: str) -> BadInput:
+    return BadInput(
+        f"--service cannot be used with {option}, which is meant for a command that finishes",
+        hint=f"for a server, omit {option} and run CMD in the foreground. For a task, use --wait instead "
+        "of --service",
     )
-    if process.leave_running:
-        return command._replace(leaves_running=True, task_option="--leave-running")
-    return command._replace(linger_s=process.linger, task_option="--linger" if is_given else "")
-
-
-def _check_service(spec: RunSpec, keep_option: str | None) -> None:
-    """Raise BadInput if --service is combined with an option for work that finishes."""
-    if option := ("a slot" if spec.slot else keep_option or spec.command.task_option):
-        raise BadInput(
-            f"--service cannot be used with {option}, which is meant for a command that finishes",
-            hint=f"for a server, omit {option} and run CMD in the foreground. For a task, use --wait instead "
-            "of --service",
-        )
 
 
 def _check_leave_running(spec: RunSpec, retries: int) -> None:

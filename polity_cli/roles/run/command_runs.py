@@ -13,7 +13,6 @@ from polity_cli.roles.run.holding.runner import ROLE_LOST, UNHEALTHY
 from polity_cli.roles.run.lifecycle import Run
 from polity_cli.roles.run.slots.runs import SlotOutcome, SlotRun
 from polity_cli.roles.run.spec import RunSpec, Slot
-from polity_cli.roles.run.use import RecordedAsService
 from polity_cli.roles.run.work import Ended, RunWork
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s, time
@@ -86,12 +85,6 @@ class CommandRuns:
         self.latest = run
         try:
             ended = run.execute()
-        except RecordedAsService as recorded:
-            run.close()
-            if spec.command.task_option:
-                raise
-            self._frontend.show_progress(str(recorded))
-            return self.execute(spec.as_service())
         except self._survivable_errors:
             self.is_working = run.has_started
             if not run.has_started:

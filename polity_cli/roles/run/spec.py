@@ -128,8 +128,6 @@ class CommandSpec(NamedTuple):
     """Whether all background processes are spared if the command exits, and daemons if it is interrupted."""
     leaves_daemons: bool = True
     """Whether a lock or a job spares daemons (`process/daemons.py`) if the command exits by itself."""
-    task_option: str = ""
-    """An option that the user gave for background processes, which a service cannot have."""
     changes_user: bool = False
     """Whether the command is known to run as a user whose processes polity cannot stop."""
 
@@ -253,11 +251,6 @@ class RunSpec(NamedTuple):
         return OTHER_USER if self.command.changes_user else b""
 
     @property
-    def may_be_service(self) -> bool:
-        """Whether this lock becomes a service if its role is recorded as one. A kept role cannot move."""
-        return self.kind is Kind.LOCK and self.waits_forever and not (self.is_block or self.keep)
-
-    @property
     def would_end_election(self) -> bool:
         """Whether the run would take its node's elected role just for one task, and then release it."""
         return not self.is_service and (self.releases_on_success or not self.keep)
@@ -267,10 +260,6 @@ class RunSpec(NamedTuple):
         """The work, for code that only ever handles commands."""
         assert isinstance(self.work, CommandSpec)
         return self.work
-
-    def as_service(self) -> RunSpec:
-        """Return this command as a service. Waiting for its background processes would delay a failover."""
-        return self._replace(work=self.command._replace(linger_s=0.0), is_service=True)
 
     @property
     def has_retries(self) -> bool:

@@ -16,10 +16,6 @@ from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
 
 
-class RecordedAsService(BadInput):
-    """A command has to start over as a service. The user sees this only if its options prevent that."""
-
-
 class RecordedAsElection(BadInput):
     """A lock was refused, because the role is for an election. Unlike a conflict, this is never silent."""
 
@@ -47,19 +43,6 @@ def check_no_election(session: Session, spec: RunSpec, tenure: Tenure, *, is_won
         role = split_seat(spec.role)[0] if spec.seat > 1 else spec.role
         if uses.is_election(session, role, Deadline(spec.query_timeout_s)):
             raise recorded_as_election(role)
-
-
-def check_recorded_kind(session: Session, role: str, spec: RunSpec, deadline: Deadline) -> None:
-    """Raise RecordedAsService if a lock command waits indefinitely for a service's role.
-
-    Drains, pauses and the status go by the record, so the run must agree with them. Raises PolityError.
-    """
-    if spec.may_be_service and uses.is_service(session, role, deadline):
-        raise RecordedAsService(
-            f"{role} is recorded as a service, so --wait means --service",
-            hint=f"a service cannot have {spec.command.task_option}. If {role} is only a lock, run `polity "
-            f"forget {shell_word(role)}`. Otherwise, replace --wait with a time limit, such as --wait-for 1h",
-        )
 
 
 def use_of(spec: RunSpec) -> RoleUse | None:

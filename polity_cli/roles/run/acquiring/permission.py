@@ -14,13 +14,7 @@ from polity_cli.roles.run.reasons import NOT_STARTED
 from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone, future_slot
 from polity_cli.roles.run.stages import Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s
-from polity_cli.roles.run.use import (
-    RecordedAsElection,
-    RecordedAsService,
-    check_no_election,
-    check_recorded_kind,
-    record_use,
-)
+from polity_cli.roles.run.use import RecordedAsElection, check_no_election, record_use
 from polity_cli.system.clock import Deadline
 
 
@@ -47,9 +41,8 @@ def _release_unless_permitted(run: RunParts, session: Session, held: HeldRole) -
         run.checks.check_undrained(session, role, deadline, must_ask=True)
         if held.spec.seat != 1:  # a pause occupies seat 1
             check_unpaused(session, role, deadline)
-        check_recorded_kind(session, role, held.spec, deadline)
         check_no_election(session, held.spec, held.tenure, is_won=True)
-    except (Drained, Paused, RecordedAsElection, RecordedAsService) as error:
+    except (Drained, Paused, RecordedAsElection) as error:
         # Only the slot history needs the exact text NOT_STARTED. For a service it would count as a failure.
         reason = NOT_STARTED if held.spec.is_job else f"{NOT_STARTED}: {error}"
         run.releaser.before_start(held, reason, released=run.progress.is_free or held.tenure.released)

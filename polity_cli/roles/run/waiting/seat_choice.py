@@ -18,9 +18,8 @@ from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.reporter import Reporter
 from polity_cli.roles.run.slots.catch_up import CatchUpCheck
 from polity_cli.roles.run.slots.runs import is_too_old, refusal, too_old
-from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
+from polity_cli.roles.run.spec import RunSpec
 from polity_cli.roles.run.stages import ChosenSeat, RunProgress
-from polity_cli.roles.run.use import check_recorded_kind
 from polity_cli.roles.run.waiting.eligibility import EligibilityChecks
 from polity_cli.roles.run.waiting.head_start import HeadStart
 from polity_cli.roles.run.waiting.spread import priority_of
@@ -56,7 +55,6 @@ class SeatChooser:
         progress.seat = progress.role
         if not self._waiter.is_following:
             progress.role = progress.seat = stored_spelling(session, progress.role)
-            self._check_kind(session, progress.role)
         seat = self._due_seat(session, settings, self._spec._replace(role=progress.role, seat=1))
         if not seat:
             return None
@@ -73,12 +71,6 @@ class SeatChooser:
         if self._unfit_standby.is_noted:
             with suppress(PolityError), client.session(limit_s=ANSWER_S) as session:
                 self._unfit_standby.withdraw(session)
-
-    def _check_kind(self, session: Session, role: str) -> None:
-        """Read the role's use before the run waits, if possible. The winner reads it again in any case."""
-        if self._spec.may_be_service:
-            with suppress(NoQuorum, NotFounded), self._waiter.limit.admitted(session, Caller.OTHER):
-                check_recorded_kind(session, role, self._spec, Deadline(QUERY_TIMEOUT_S))
 
     def _due_seat(self, session: Session, settings: Settings, spec: RunSpec) -> int:
         """Return the number of the seat to request now, or 0."""

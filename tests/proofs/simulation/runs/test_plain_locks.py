@@ -4,7 +4,6 @@ import os
 
 import pytest
 
-from polity_cli.core.operations import uses
 from polity_cli.roles.run import lifecycle, takeover
 from polity_cli.roles.run.acquiring import candidacy
 from polity_cli.roles.run.releasing import abandoned_roles, release
@@ -56,7 +55,7 @@ def test_a_lock_awaits_the_lease_only_of_a_failed_holder_except_with_an_injected
     assert order_of(*steps) == injected
 
 
-def test_a_waiting_lock_follows_the_record_of_a_service_except_with_an_injected_bug(monkeypatch):
+def test_a_waiting_lock_stays_a_lock_on_the_role_of_a_service(monkeypatch):
     kinds = []
     confirm = lifecycle.confirm
 
@@ -67,9 +66,6 @@ def test_a_waiting_lock_follows_the_record_of_a_service_except_with_an_injected_
     monkeypatch.setattr(lifecycle, "confirm", noting_kind)
     service = lock(5, "n1", wait=True, takes_over_by_default=False)
     steps = lock(1, "n0", wait=True), service, lock(10, "n2", wait=True), lock(15, "n0")
-    assert (order_of(*steps), kinds) == (["n0", "n1", "n2", "n0"], ["lock", "service", "service", "lock"])
-    kinds.clear()
-    monkeypatch.setattr(uses, "is_service", lambda *_: False)
     assert (order_of(*steps), kinds) == (["n0", "n1", "n2", "n0"], ["lock", "service", "lock", "lock"])
 
 
