@@ -3,9 +3,9 @@
 One seed determines the faults, but not their timing (see `storm.py`). The judge of runs checks what the
 commands recorded. After the storm both roles must have a running command, and each slot must have been run.
 
-In one kind of storm the agents recall the roles of failed nodes. In the other nothing is configured, and runs
-with short leases take the roles over. There the voter list changes too, and agents, hooks and runs of the
-latest release take part. In both kinds, faults must have hit holders that only beats had renewed.
+In one kind of storm the runs are plain locks. In the other they are services with short leases, the voter
+list changes too, and agents, hooks and runs of the latest release take part. In both kinds, faults must have
+hit holders that only beats had renewed.
 """
 
 import contextlib
@@ -26,7 +26,7 @@ from tests.real.cluster.commands import OK, ask, date_leases_before_boot, ledger
 from tests.real.cluster.heartbeats import lives_by_heartbeats
 from tests.real.netns.cluster import NetCluster, NetNode
 from tests.real.netns.slot_jobs import SlotJobs
-from tests.real.netns.supervised_runs import TEND, SupervisedRuns, config
+from tests.real.netns.supervised_runs import TEND, SupervisedRuns
 from tests.support import hooks
 from tests.support.clocks import HOUR_S, YEAR_S, step, steppable
 from tests.support.disks import fill, make_room, small_disk, stall, stallable, unstall
@@ -49,7 +49,6 @@ OLD_NODE = "n2"
 """Its agent and its runs are those of the latest release."""
 OLD_RUNS_NODE = "n5"
 """Its runs are those of the latest release, beside today's agent."""
-TAKEOVER_S = 5.0
 LONG_S = (11.0, 14.0)
 """Faults so long that another node takes the role over and runs the command before this one returns."""
 SHORT_S = (0.3, 2.5)
@@ -329,8 +328,7 @@ def runs_storm(
 
     Raises Violation if a rule was broken, and SerfTimeout if a command does not run at the end.
     """
-    env = {**(TEND if take_over else config(folder, (*POSTS, *PERIODS_S), TAKEOVER_S)), **steppable()}
-    env |= stallable(folder)
+    env = TEND | steppable() | stallable(folder)
     releases = [exported(LATEST, folder)] if take_over else []
     bounds = ("--service", *SHORT_LEASE) if take_over else BOUNDS
     with (

@@ -15,7 +15,7 @@ import os
 import signal
 import sys
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from subprocess import Popen
@@ -34,14 +34,6 @@ BEHIND_A_SHELL = ("/bin/sh", "-c", "trap '' TERM; \"$@\" & wait", "sh")
 """A prefix for a program that is then a child of the command, as in most scripts."""
 WORKER = Path(__file__).with_name("worker.py")
 _WORDS = 2000
-
-
-def config(folder: Path, roles: Iterable[str], takeover_delay: float) -> dict[str, str]:
-    """An environment in which agents recall these roles from failed nodes, but do not stand for them."""
-    path = folder / "polity.toml"
-    table = f"candidate = false\nrecall = true\ntakeover_delay = {takeover_delay}\n"
-    path.write_text("".join(f"[roles.{role}]\n{table}" for role in roles))
-    return {"POLITY_CONFIG": str(path), **TEND}
 
 
 class SupervisedRun:
