@@ -88,7 +88,7 @@ def test_a_table_matches_its_role_in_any_form_of_the_name(tmp_path):
     forms = ("caf\u00e9", "cafe\u0301")
     for written, typed in (forms, forms[::-1]):
         path = tmp_path / "polity.toml"
-        path.write_text(f'[roles."{written}"]')
+        path.write_text(f'[roles."{written}"]\ncandidate = true')
         assert settings.load(config=str(path), environ={}).failover_of(typed) is not None
         assert settings.is_candidate(typed, {"POLITY_CONFIG": str(path)})
 

@@ -63,13 +63,13 @@ def a_kept_command_is_running(cluster, candidate):
 
 
 def _held_for_a_while(cluster, register):
-    def change(method):
+    def change(method, **options):
         session = cluster.session("n3")
         with session.changing_work_locks():
-            getattr(session, method)(register)
+            getattr(session, method)(register, **options)
 
     cluster.session("n1").elect(ROLE)
-    change("elect")
+    change("elect", as_node="n1")
     cluster.at(PROTECTED_S, change, "recall")
 
 

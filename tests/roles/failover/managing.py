@@ -6,7 +6,6 @@ from contextlib import ExitStack
 from types import SimpleNamespace
 
 from polity_cli.core.config.failover import FailoverPolicy
-from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.roles.failover.service import FailoverService
 from polity_cli.system.processes import children, pidfd_open
@@ -28,7 +27,7 @@ def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
     """Call a method of the service, and stop it at `until_s`.
 
     Returns its `log`, the `actions` that changed the role, when the first of them began (`acted_s`), the
-    number of its `queries` for roles, and when it ended (`ended_s`).
+    number of its `queries` for the role, and when it ended (`ended_s`).
     """
 
     class Timed(Stop):
@@ -49,7 +48,7 @@ def manage(cluster, method="run", *, until_s=60.0, is_settled=False, **policy):
         log=cluster.caplog.messages,
         actions=[_ACTIONS[act.outcome.verdict].format(act.order.holder, act.order.term) for act in acts],
         acted_s=acts[0].begun_s if acts else None,
-        queries=sum(it.order.purpose is Purpose.QUERY and not is_mark(it.order.role) for it in cluster.done),
+        queries=sum((it.order.purpose, it.order.role) == (Purpose.QUERY, "job") for it in cluster.done),
         ended_s=cluster.now_s,
     )
 
