@@ -242,8 +242,7 @@ _DEFAULTS_IN_WORDS = {
     ("", "rpc_user"): "`serf`, or the user of `serf.service`",
     ("", "watchdog_device"): "the first usable device",
     ("http", "listen"): "required",
-    ("roles.NAME", "candidate"): "`false` if the table has only `priority`, `only_if` or `only_if_timeout`, "
-    "otherwise `true`",
+    ("roles.NAME", "candidate"): "`true` if the table has `takeover_delay` or `recall`, otherwise `false`",
     ("roles.NAME", "recall"): "same as `candidate`",
     ("watch", "roles"): "all roles",
     ("voters", "strike_failed_after_s"): "`0`",
