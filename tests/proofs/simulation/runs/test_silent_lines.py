@@ -47,6 +47,10 @@ NOT_RUN = {
     ),
     "there is no quorum": (
         script(Incident(0.0, "n1", Kind.SCATTER), line_on("n1")),
+        "no quorum for leader",
+    ),
+    "there is no quorum for an ID, which reads nothing before its election": (
+        script(Incident(0.0, "n1", Kind.SCATTER), line_on("n1"))._replace(line=""),
         "it is not known whether",
     ),
     "the use is in doubt": (
