@@ -59,7 +59,7 @@ from polity_cli.services.maintenance.retry_loop import TIMEOUT_S, RetryLoop
 from polity_cli.services.maintenance.transfer import Transfer, TransferRequest
 from polity_cli.system import uwsgi
 from polity_cli.system.arguments import checks_types
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import DAY_S, Deadline
 from polity_cli.system.forks import after_fork, check_for_fork
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
@@ -412,13 +412,19 @@ class Polity:
                 Cannot be combined with `slot`.
             lease_s: Keep the role only while this node repeats the election within this many seconds, and
                 replace a holder that has stopped doing so. After a success, no other node's election with
-                `lease_s` succeeds for that long. See `polity elect --lease`. Cannot be combined with `slot`.
+                `lease_s` succeeds for that long. A failing `only_if` prevents the renewal. See
+                `polity elect --lease`. Cannot be combined with `slot`.
 
         Returns:
             A future for the tenure. It raises `LostElection` if another node holds the role or its lease,
             `Busy` if a lock or a job on this node does, `SlotTaken` if the slot has been used, and `NotFit`
             if this node is drained or the role's `only_if` fails. `RoleTaken` catches all of these.
         """
+        if lease_s is not None and lease_s > DAY_S:
+            raise BadInput(
+                f"lease_s can be at most a day, not {lease_s!r}",
+                hint="for work that runs less often, use a job, which needs no lease: hold(role, slot=...)",
+            )
         lease = 0 if lease_s is None else Bounds.of(lease_s, None, None, None).lease_s
         if timeout_s is None:
             timeout_s = TAKE_OVER_TIMEOUT_S if take_over or lease else DEFAULT_TIMEOUT_S

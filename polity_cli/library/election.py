@@ -13,6 +13,7 @@ from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.system.clock import Deadline
+from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import await_threads_before_fork
 
@@ -73,6 +74,8 @@ def elect_node(
     if lease_s:
         failover = LeasedElection(session, request.role, lease_s)
     result = run_election(session, request, deadline, failover)
+    if failover is not None and failover.warning:
+        logger.warning("%s", failover.warning)
     if result.error is not None:
         raise result.error
     return result.outcome

@@ -1,5 +1,7 @@
 """Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
+from typing import Any
+
 import click
 
 from polity_cli.cli.common import terminal
@@ -8,6 +10,7 @@ from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import (
     Command,
     Options,
+    Seconds,
     SecondsRange,
     max_option,
     reason_option,
@@ -41,6 +44,7 @@ from polity_cli.errors import (
     PolityError,
     RoleTaken,
 )
+from polity_cli.system.clock import DAY_S
 lazy from polity_cli.cli.common.voter_list_text import bootstrapped
 lazy from polity_cli.core.election.leased_election import LeasedElection
 lazy from polity_cli.core.election.take_over import TakeOver
@@ -53,6 +57,19 @@ def _explain_extra_arguments(role: str, *command: str) -> BadInput:
         hint=f"to run it on the winner, use `polity elect {shell_word(role)} && {shell_line(command)}`. "
         f"To hold the role only while it runs, use `{shell_line(['polity', 'run', role, '--', *command])}`",
     )
+
+
+class _LeaseRange(SecondsRange):
+    """Explains the upper limit, which people meet with a daily or weekly schedule."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if Seconds().convert(value, param, ctx) > DAY_S:
+            raise BadInput(
+                f"--lease can be at most a day, not {value}, because a failover has to wait for it",
+                hint="for a script that runs daily or less often, use a job: "
+                "`polity run ROLE --slot 'SCHEDULE' -- COMMAND`",
+            )
+        return super().convert(value, param, ctx)
 
 
 class _ElectCommand(Command):
@@ -84,7 +101,7 @@ class _ElectCommand(Command):
 @click.option("-q", "--quiet", is_flag=True, help="Print only errors, and a loss to a holder that is gone.")
 @click.option(
     "--lease",
-    type=SecondsRange(1, 86_400),
+    type=_LeaseRange(1, DAY_S),
     metavar="DURATION",
     callback=whole_seconds,
     help="Keep ROLE only by asking again within this time, and replace a holder that has stopped asking. The "
@@ -117,10 +134,10 @@ def elect(
 
     With --lease, each success renews a lease, and until that expires, an election with --lease or --take-over
     exits with 3 on every other node, even after a recall or a transfer. Choose a lease longer than the time
-    between two elections. The first win records ROLE as an election, which locks refuse until `polity resign`
-    or `polity forget`. From then on, this node replaces a holder whose lease has expired, or that has held
-    ROLE for DURATION without one, even if its node is alive. Without that record, --lease replaces a holder
-    only as --take-over does.
+    between two elections. A holder whose `only_if` fails does not renew it, and exits with 3. The first win
+    records ROLE as an election, which locks refuse until `polity forget`. From then on, this node replaces a
+    holder whose lease has expired, or that has held ROLE for DURATION without one. If that node is alive, it
+    first gets 5 seconds to ask again. Without the record, --lease replaces a holder only as --take-over does.
 
     The old holder may only be partitioned, and polity does not stop what it has started. If two copies of a
     command must never overlap, use `polity run` instead, which stops the command before the role moves.
@@ -143,6 +160,8 @@ def elect(
                 answer = answer._replace(note=failover.note)
         except RoleTaken as error:  # a drain, `only_if`, a local lock, or an earlier holder's lease
             answer = failure("elect", error)
+        if failover is not None and failover.warning:
+            terminal.say(f"polity: {failover.warning}")
         if not quiet:
             return invocation.report(answer)
         is_routine = _is_routine_loss(invocation, answer.error, choice, failover)

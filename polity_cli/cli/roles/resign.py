@@ -1,6 +1,7 @@
 """Implements `polity resign`, which releases a role that this node holds."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 
 import click
@@ -49,7 +50,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
     holds it, it is pinned or paused, or --term does not match. With --max, it releases all seats that this
     node holds, and exits with status 3 if only other nodes hold seats.
 
-    If ROLE was elected with --lease and no other seat is held, it is no longer recorded as an election.
+    A role that was elected with --lease stays recorded as an election until you run `polity forget`.
     """
     check_seats(role, seats)
     if seats > 1 and term is not None:
@@ -93,23 +94,23 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
                 for seat in resigned
             )
             if not released:
-                note = _retire_election(invocation, role)
+                note = _note_on_election(invocation, role)
         # The watchdog shares stdout with the command of `polity run`, so its text goes to stderr.
         return invocation.report(
             decision.answer(data, note=text) if released else decision.answer(data, text, note)
         )
 
 
-def _retire_election(invocation: Invocation, role: str) -> str:
-    """End the record of `polity elect --lease`, and return a note if that fails."""
-    try:
-        for name in possible_roles(role):
-            uses.retire_election(invocation.session, name, invocation.deadline)
-    except PolityError as error:
-        return (
-            f"could not check whether {role} is still recorded as an election: {error}. If it is no longer "
-            f"used, run `polity forget {shell_word(role)}`"
-        )
+def _note_on_election(invocation: Invocation, seat: str) -> str:
+    """Return how to retire the role, if it is recorded as an election with a lease."""
+    session, deadline = invocation.session, invocation.deadline
+    with suppress(PolityError):  # the role is released, which matters more than the note
+        for role in possible_roles(session.name_of(seat, deadline=deadline)):
+            if uses.is_election(session, role, deadline):
+                return (
+                    f"`polity status` fails unless a node takes {role}. To retire the role instead, delete "
+                    f"its cron entries and run `polity forget {shell_word(role)}`"
+                )
     return ""
 
 

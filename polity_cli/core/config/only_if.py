@@ -27,6 +27,7 @@ class CheckFailed(NotFit):
     why = ""
     cause = ""
     """Like `why`, but without a command's output, so that a repeated failure can be recognised."""
+    has_timed_out = False
 
 
 def check_failed(text: str, why: str, hint: str, *, cause: str = "") -> CheckFailed:
@@ -50,7 +51,9 @@ def check_eligible(policy: FailoverPolicy | None, node: str, stop: Stop) -> None
     if why != "":
         text = f"{node} is not eligible to hold {policy.role}: {why or 'interrupted'}"
         hint = f"check only_if under [roles.{policy.role}] in this node's configuration file"
-        raise check_failed(text, why or "", hint, cause=check.cause)
+        error = check_failed(text, why or "", hint, cause=check.cause)
+        error.has_timed_out = check.has_timed_out
+        raise error
 
 
 class OnlyIfCheck:
@@ -67,6 +70,7 @@ class OnlyIfCheck:
         self._process: subprocess.Popen[bytes] | None = None
         self.cause = ""
         """Why the check failed, without the command's output, which may differ each time."""
+        self.has_timed_out = False
         self._result: str | None = None
         self._output = b""
         self._is_killed = False
@@ -90,6 +94,7 @@ class OnlyIfCheck:
             return None
         self.kill()
         if status is None:
+            self.has_timed_out = True
             self._fail(f"timed out after {self._policy.only_if_timeout:g} s", last_line(self._output))
         elif status != 0:
             self._fail(f"exited with status {status}", last_line(self._output))

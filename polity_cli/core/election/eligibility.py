@@ -20,7 +20,7 @@ from polity_cli.core.operations.seats import split_seat
 from polity_cli.errors import Busy, NoQuorum, NotFit, RoleTaken
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline
-lazy from polity_cli.core.config.only_if import check_eligible
+lazy from polity_cli.core.config.only_if import CheckFailed, check_eligible
 lazy from polity_cli.core.operations import uses
 
 
@@ -41,6 +41,7 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
     """Raise Drained or NotEligible if the role is vacant, but this node may not have it.
 
     A holder keeps its role in spite of a drain or `only_if`, so neither is checked unless there is a vacancy.
+    Only the renewal of a lease depends on `only_if` (`check_may_renew`).
     """
     if not request.checks_eligibility:
         return EligibilityResult()
@@ -132,3 +133,26 @@ def run_only_if(session: Session, policy: FailoverPolicy, deadline: Deadline) ->
                 hint=f"{error.hint}, or " + WAIT_LONGER,
             ) from None
         raise NotEligible(str(error), hint=error.hint) from None
+
+
+def check_may_renew(session: Session, seat: str, deadline: Deadline) -> str:
+    """Raise NotEligible if `only_if` fails on a holder with a lease. Returns a warning if it times out.
+
+    A slow command proves nothing, and a busy machine should not lose its role. Raises NoQuorum if the
+    election is stopped.
+    """
+    policy = only_if_of(session, seat)
+    if policy is None:
+        return ""
+    leave_gate(session)
+    limit_s = min(policy.only_if_timeout, deadline.left_s() / 2)  # the renewal needs time too
+    try:
+        check_eligible(policy._replace(only_if_timeout=limit_s), session.node, session.stop)
+    except CheckFailed as error:
+        if session.stop.is_set():
+            raise NoQuorum(f"{session.node} did not renew its lease, because it was interrupted") from None
+        if error.has_timed_out:
+            return f"{error.why}, so {session.node} keeps {seat} without that check; {error.hint}"
+        hint = f"the lease was not renewed, so the role moves once it expires. To keep it here, {error.hint}"
+        raise NotEligible(str(error), hint=hint) from None
+    return ""

@@ -17,9 +17,10 @@ from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.election import leases
 from polity_cli.core.election.absences import PRESENT
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
-from polity_cli.core.election.eligibility import only_if_of, run_only_if
+from polity_cli.core.election.eligibility import check_may_renew, only_if_of, run_only_if
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.take_over import TakeOver, turn_s
+from polity_cli.core.election.timing import HEAD_START_S
 from polity_cli.core.operations import own_voter, uses
 from polity_cli.core.operations.holder_kinds import is_term_of_run, must_keep_asking
 from polity_cli.core.transport.port import ANSWER_S
@@ -33,6 +34,8 @@ _STILL_ASKS = "the role moves once its holder has not asked for it for a whole l
 
 class LeasedElection(TakeOver):
     """The elections of one command for one of the `seats` of `role`, each with a lease of `lease_s`."""
+
+    rule = _STILL_ASKS
 
     def __init__(self, session: Session, role: str, lease_s: int, seats: int = 1) -> None:
         super().__init__(session)
@@ -70,16 +73,16 @@ class LeasedElection(TakeOver):
         return False
 
     def _replace_in_turn(self, role: str, lost: Outcome, attempt: TakeOverAttempt) -> Outcome | None:
-        """Wait for this node's turn, so that many candidates do not pre-empt each other's transfers."""
+        """Replace the holder, unless it renews its lease before this node's turn."""
         session = self.session
-        present = {node.name for node in session.members() if node.status in PRESENT} - {attempt.holder}
-        spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)
-        turn_at_s = boottime_s() + min(turn_s(session.node, present, attempt.seat), spare_s / 2)
+        turn_at_s = boottime_s() + self._delay_s(attempt)
         try:
             with waiting_for(f"its turn to replace {attempt.holder}"):
                 while (wait_s := round(turn_at_s - boottime_s(), 3)) > 0:
                     attempt.pause(wait_s)
                     attempt.check_news()
+                    if not self.may_replace(attempt.seat, attempt.old):
+                        return lost._replace(refusal=_STILL_ASKS)
             attempt.check_term()
         except TermEnded:
             return None
@@ -87,15 +90,30 @@ class LeasedElection(TakeOver):
         if not objection and (policy := only_if_of(session, role)):
             run_only_if(session, policy, attempt.deadline)
             objection = attempt.objection()  # the command may have been slow
-        # The holder's own election may have started in the same second as this one.
+        # This look must be the last one. The holder may be renewing now, which a transfer would not notice.
         if not self._has_lapsed(attempt):
             return lost._replace(refusal=_STILL_ASKS)
         if objection:
             return lost._replace(refusal=f"the role was not taken over, because {objection}")
         return attempt.transfer(LEASE_OVER.format(holder=attempt.holder))
 
+    def _delay_s(self, attempt: TakeOverAttempt) -> float:
+        """Return how long this node waits before it replaces the holder.
+
+        A lease can expire between two runs of cron, so a live holder gets a head start, which all seats
+        share. The candidates then take turns, so that they do not pre-empt each other's transfers.
+        """
+        present = {node.name for node in self.session.members() if node.status in PRESENT}
+        delay_s = turn_s(self.session.node, present - {attempt.holder}, attempt.seat)
+        if attempt.holder in present:
+            delay_s += max(0.0, self.started_s + HEAD_START_S - boottime_s())
+        spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)
+        return min(delay_s, spare_s / 2)
+
     def may_act(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
         assert won.tenure is not None
+        if won.verdict is Verdict.HELD:  # a new winner has just passed `only_if`
+            self.warning = check_may_renew(self.session, seat, deadline)
         with suppress(NoQuorum):  # the work matters more than the record, and the next win tries again
             self._record_use(seat, won, deadline.within(deadline.left_s() / 2))
         return leases.renew(self.session, seat, won.tenure, self._use.lease_s, deadline)

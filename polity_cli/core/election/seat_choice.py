@@ -43,7 +43,8 @@ class SeatChoice:
                 return result
             refusal = outcome.refusal or refusal
         alternative = ADD_TAKE_OVER if request.suggests_take_over else None
-        error = all_held(session, self.seating, refusal=refusal, alternative=alternative)
+        rule = take_over.rule if take_over else None
+        error = all_held(session, self.seating, refusal=refusal or rule, alternative=alternative)
         return ElectionResult(outcome._replace(refusal=refusal), error)
 
     def resign(

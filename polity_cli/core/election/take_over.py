@@ -67,12 +67,17 @@ class TakeOver:
     other rules overrides `may_replace`, `replace`, `may_act` and `out_of_time`.
     """
 
+    rule: str | None = None
+    """The hint for a holder that is gone, but that `may_replace` rules out."""
+
     def __init__(self, session: Session) -> None:
         self.note = ""
         """What the winner's user should know about the role."""
+        self.warning = ""
+        """The same for a fault, which `--quiet` does not hide."""
         self.session = session
         self._absences = AbsenceTimer(session)
-        self._started_s = boottime_s()
+        self.started_s = boottime_s()
         self.living: set[str] = set()
         """The holders that have shown a sign of life, although Serf shows them as gone."""
 
@@ -240,7 +245,7 @@ class TakeOver:
     def _recent_win(self, holder: str, deadline: Deadline) -> str | None:
         """Return a refusal if the holder has won an election in this run of a cron job."""
         self.session.members()  # only the voters that this list shows as alive are asked
-        seconds = SAME_RUN_S + boottime_s() - self._started_s
+        seconds = SAME_RUN_S + boottime_s() - self.started_s
         if not has_won_within(self.session, holder, seconds, deadline.within(deadline.left_s() / 2)):
             return None
         self.living.add(holder)

@@ -10,7 +10,6 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import FORGOTTEN, VACANT, Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.seats import read_seats
 from polity_cli.core.operations.waiters import has_voting_ledger
 from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.system.clock import Deadline
@@ -62,16 +61,6 @@ def record_election(
     own = session.tenure_of(name, deadline=deadline)
     _toggle(session, records if uses.is_in_force(own) else records | {name: own}, deadline)
     return use
-
-
-def retire_election(session: Session, role: str, deadline: Deadline) -> None:
-    """Deactivate the record of an election, unless a seat is still held. Raises PolityError."""
-    role = session.name_of(role, deadline=deadline)
-    records = active_records(session, role, deadline)
-    if _is_election(_use_in(records, role)):
-        seating = read_seats(session, role, [role], deadline)
-        if not (seating.held or seating.above):
-            _toggle(session, records, deadline)
 
 
 def _use_in(records: Mapping[str, Tenure], role: str) -> RoleUse | None:

@@ -28,8 +28,8 @@ def recorded_as_election(role: str) -> RecordedAsElection:
             f"to run a command only on the leader, use `polity who --self --quiet {quoted} && COMMAND`",
             for_library=f"to run code only on the leader, check `polity.query_role({role!r}) == polity.node`",
         )
-        + f". To end the election, run `polity resign {quoted}` on its holder, or `polity forget {quoted}` "
-        "if it is vacant",
+        + f". To end the election, run `polity resign {quoted}` on its holder, if it has one, and then "
+        f"`polity forget {quoted}`",
     )
 
 

@@ -20,7 +20,7 @@ from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, 
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.drains import check_unreserved
-from polity_cli.core.operations.holder_kinds import is_held_by_run, work_of_holder
+from polity_cli.core.operations.holder_kinds import is_held_by_election, is_held_by_run, work_of_holder
 from polity_cli.core.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import BadInput, ElectionAborted, Pinned, PolityError, StillWorking
@@ -236,7 +236,15 @@ class Pause:
                 if seat == self.role and held.slot == held.after_slot:
                     self._place.keep(session, seat)
                 return obstacle
-        return self._replace(session, seat, held, reason)
+        is_elected = is_held_by_election(session, self.role, seat, held, operation_deadline())
+        obstacle = self._replace(session, seat, held, reason)
+        if is_elected and obstacle is None:
+            self.warnings.append(
+                f"{held.holder} has lost {seat}, and after a resume the first node to ask wins it. To give "
+                f"it back, run `polity resume {shell_word(self.role)} && polity elect {shell_word(seat)}` "
+                f"on {held.holder}"
+            )
+        return obstacle
 
     def _unfinished_work(self, session: Session, seat: str, tenure: Tenure) -> Obstacle | None:
         """Return the obstacle that `_take` would meet, without changing anything."""

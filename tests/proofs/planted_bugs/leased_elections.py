@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cache
 from typing import ClassVar
 
 from polity_cli.core.client.leases import Leases
@@ -69,6 +70,21 @@ def a_take_over_checks_the_lease_only_before_its_transfer(patch):
 @bug(LeasedElections("E18", cron.the_holder_stops_asking))
 def an_election_is_not_recorded(patch):
     patch.setattr(LeasedElection, "_record_use", lambda *_: None)
+
+
+@bug(LeasedElections("E18", cron.the_holder_is_no_longer_eligible))
+def a_holder_renews_although_its_only_if_fails(patch):
+    patch.setattr(leased_election, "check_may_renew", lambda *_: "")
+
+
+@bug(LeasedElections("E19", cron.the_lease_expires_between_two_runs))
+def a_live_holder_gets_no_head_start(patch):
+    patch.setattr(leased_election, "HEAD_START_S", 0.0)
+
+
+@bug(LeasedElections("E19", cron.the_holder_renews_after_a_candidates_turn))
+def the_lease_is_not_read_again_before_the_transfer(patch):
+    patch.setattr(LeasedElection, "_has_lapsed", cache(LeasedElection._has_lapsed))
 
 
 @bug(LeasedElections("E19", cron.the_role_is_transferred))

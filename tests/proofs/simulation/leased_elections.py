@@ -5,8 +5,10 @@ is wrong, and an operator recalls and transfers the role. The nodes use differen
 
     E17 after a success with a lease, no other node's election with a lease succeeds within that lease, and
         no `--take-over` succeeds in a later term
-    E18 once the holder stops asking, the role moves to exactly one node, although Serf shows the holder alive
-    E19 a holder that keeps asking keeps the role, also while it waits for the previous holder's lease
+    E18 once the holder stops asking, or its `only_if` fails, the role moves to exactly one node, although
+        Serf shows the holder alive
+    E19 a holder that keeps asking keeps the role, also while it waits for the previous holder's lease, or if
+        its own lease expires between two runs
     E20 a live holder stays if the role is not recorded as an election, or if it is a kept lock
     E21 neither `--take-over` nor an agent replaces a holder whose lease is running
 """
@@ -22,6 +24,7 @@ import pytest
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.consensus.operation import Verdict
+from polity_cli.core.election.attempt import TakeOverAttempt
 from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, RoleTaken
 from polity_cli.system.clock import Deadline
 from tests.proofs.checkers.operation import Violation
@@ -29,6 +32,7 @@ from tests.proofs.simulation.runs.process import current
 from tests.proofs.simulation.take_over import CANDIDATES, ProcessPort, TakeOverRace
 from tests.proofs.simulator.cluster import unreliable
 from tests.proofs.simulator.elections import keep_time_of_day, lease_role
+from tests.proofs.simulator.only_if import SimulatedOnlyIf
 from tests.proofs.simulator.sessions import SessionCluster
 from tests.proofs.simulator.voter_lists import MAJORITY
 from tests.roles.failover.managing import manage
@@ -128,6 +132,45 @@ def the_holder_stops_asking(cron):
         raise Violation(f"E18: the elections succeeded on {moved}")
 
 
+def the_lease_expires_between_two_runs(cron):
+    """The holder's cron is up to three seconds late."""
+    cron.minute(["n1"], lease_s=20)
+    for _ in range(4):
+        starts = (("n1", cron.rng.uniform(0, 3)), *((node, cron.rng.uniform(0, 1)) for node in CANDIDATES))
+        cron.run_together(*((node, at_s, partial(cron.ask, 20)) for node, at_s in starts))
+        cron.cluster.sleep(60)
+    _check_stayed(cron, runs=5)
+
+
+def the_holder_renews_after_a_candidates_turn(cron):
+    """The turn comes within nine seconds, and the voters' last answer about objections takes another six."""
+    shipped = TakeOverAttempt.objection
+
+    def objection(attempt):
+        found = shipped(attempt)
+        current().sleep(6)
+        return found
+
+    cron.minute(["n1"], lease_s=20)
+    cron.patch.setattr(TakeOverAttempt, "objection", objection)
+    cron.run_together(("n2", 0, partial(cron.ask, 20)), ("n1", 9.5, partial(cron.ask, 20)))
+    _check_stayed(cron, runs=2)
+
+
+def _check_stayed(cron, runs):
+    if (nodes := [success.node for success in cron.successes]) != ["n1"] * runs or cron.tenure().term != 1:
+        raise Violation(f"E19: the elections succeeded on {nodes}, and left {cron.tenure()}")
+
+
+def the_holder_is_no_longer_eligible(cron):
+    only_if = SimulatedOnlyIf(cron.patch, ROLE)
+    cron.minute(["n1"])
+    only_if.failing = {"n1"}
+    ran = [cron.minute(NODES) for _ in range(3)]
+    if ran[0] or ran[1] in ([], ["n1"]) or ran[2] != ran[1][:1]:
+        raise Violation(f"E18: after only_if failed on n1, the elections succeeded on {ran}")
+
+
 def the_role_is_transferred(cron):
     """n2 is late in each minute, so the others always see it without a lease first."""
     cron.minute(["n1"])
@@ -199,6 +242,9 @@ def an_agent_fails_over(cron):
 SCENARIOS = {
     anything_happens: range(30),
     the_holder_stops_asking: range(3),
+    the_lease_expires_between_two_runs: range(3),
+    the_holder_renews_after_a_candidates_turn: range(1),
+    the_holder_is_no_longer_eligible: range(1),
     the_role_is_transferred: range(2),
     the_holder_wins_again_with_a_shorter_lease: range(1),
     the_new_holder_never_asks: range(2),

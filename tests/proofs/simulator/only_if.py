@@ -2,8 +2,8 @@
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.config.only_if import CheckFailed
 from polity_cli.core.election import eligibility
-from polity_cli.errors import NotFit
 
 
 class SimulatedOnlyIf:
@@ -21,4 +21,4 @@ class SimulatedOnlyIf:
         self.runs.append(node)
         self.meanwhile()
         if node in self.failing:
-            raise NotFit(f"{node} is not eligible")
+            raise CheckFailed(f"{node} is not eligible")
