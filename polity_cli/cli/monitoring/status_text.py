@@ -10,7 +10,7 @@ from polity_cli.cli.common.terminal import columns, printable
 from polity_cli.cli.common.voter_list_text import counted
 from polity_cli.core.wire.report import Phase
 from polity_cli.monitoring.status.kinds import ProblemKind
-from polity_cli.monitoring.status.node_problems import grouped
+from polity_cli.monitoring.status.node_problems import duration, grouped
 from polity_cli.monitoring.status.overview import MAX_ENTRIES, overview
 from polity_cli.monitoring.status.status import StatusView
 from polity_cli.monitoring.status.work import JobState, Level, ScheduledJob, Service, ServiceState, Work
@@ -51,6 +51,10 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
     services = _with_states(map(_service_row, work.services), states)
     jobs = _with_states(map(_job_row, work.jobs), states)
     others = _with_states(map(_service_row, work.held), states)
+    lease_column: _Row = ()
+    if any(held.lease_s for held in work.held):
+        lease_column = ("LEASE",)
+        others = [(*row, _lease(held)) for row, held in zip(others, work.held, strict=True)]
     troubled = {problem.role for problem in work.problems}
     for rows in (services, jobs, others):
         rows.sort(key=lambda row: row[0] not in troubled)
@@ -61,7 +65,7 @@ def _work_sections(work: Work, limit: int | None) -> list[list[str]]:
         _table(("MAINTENANCE", "STATE", "SINCE", "REASON"), _maintenance_rows(work), limit),
         _table(("SERVICE", "STATE", "HOLDER", "SINCE", "STANDBYS"), services, limit),
         _table(("JOB", "STATE", "LAST", "NEXT", "LAST SUCCESS"), jobs, limit),
-        _table((title, "STATE", "HOLDER", "SINCE", "WAITING"), others, limit),
+        _table((title, "STATE", "HOLDER", "SINCE", "WAITING", *lease_column), others, limit),
     ]
     if work.vacant:
         what = "roles" if has_only_roles else "locks and other roles"
@@ -131,6 +135,13 @@ def _service_row(service: Service) -> _Row:
         _format_local_time(datetime.fromisoformat(service.since)) if service.since else "-",
         "?" if service.standbys is None else _names(standbys),
     )
+
+
+def _lease(held: Service) -> str:
+    if held.lease_s is None:
+        return "-"
+    left = f"{duration(held.lease_left_s)} left" if held.lease_left_s else "not renewed"
+    return f"{duration(held.lease_s)}, {left}"
 
 
 def _job_row(job: ScheduledJob) -> _Row:

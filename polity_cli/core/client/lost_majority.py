@@ -64,7 +64,10 @@ def lost_majority_advice(session: Session) -> str | None:
     if is_quorum_heard(session, voter_list, session.voters.voter_ids):
         return STILL_HEARD
     causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
+    next_step = "Run `polity status` to see what to do"
+    if session.options.advises_rescue:
+        next_step = f"If they are gone for good, {rescue_advice(session, voter_list)}"
     return (
         f"too many voters are gone ({causes}), so retrying will not help unless they return with their "
-        f"ledgers (records of votes). If they are gone for good, {rescue_advice(session, voter_list)}"
+        f"ledgers (records of votes). {next_step}"
     )

@@ -78,6 +78,11 @@ class SessionOptions(NamedTuple):
     """Whether to stop hooks from checking the voter list, because the session is about to change it."""
     keeps_to_own_cluster: bool = False
     """Whether to ignore voters of other polity clusters, provided that this node belongs to one."""
+    advises_rescue: bool = False
+    """Whether the error for a lost majority names the rescue command, and not `polity status`.
+
+    cron also mails errors during a partition, in which a rescue would cause a split brain.
+    """
 
 
 DEFAULT_OPTIONS = SessionOptions()
@@ -210,6 +215,10 @@ class Session:
     def contacts(self) -> dict[str, addresses.Contact]:
         """Return the address and the tags of each node that Serf knows."""
         return addresses.contacts(self.serf)
+
+    def agent_ports(self) -> dict[str, int]:
+        """Return the direct port that each node's agent has published, whether or not it answers."""
+        return {node: peer.endpoint.port for node, peer in peers_of(self.serf, self.namespace).items()}
 
     def agent_nodes(self) -> set[str]:
         """Return the nodes whose agents have published their ports, whether or not they answer."""

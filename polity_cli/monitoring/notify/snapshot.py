@@ -20,6 +20,7 @@ class StatusSnapshot(NamedTuple):
     If the read failed, `work` is None, and `obstacle` gives the reason if it should be reported. `reports`
     maps each node to whether it sent a report. `retries` is keyed by job. `voters` is the number of voters in
     the cluster. `catching_up` lists the jobs that a node may be about to run because of --catch-up.
+    `leases_s` has the lease of each role that is elected with one.
     """
 
     work: Work | None = None
@@ -29,6 +30,7 @@ class StatusSnapshot(NamedTuple):
     retries: Mapping[str, Retries] = frozendict()
     voters: int = 0
     catching_up: Collection[str] = ()
+    leases_s: Mapping[str, int] = frozendict()
 
     @property
     def problems(self) -> Sequence[Problem]:

@@ -98,6 +98,7 @@ class StatusReader:
             retries=_retries(view),
             voters=_count_voters(view),
             catching_up=jobs_catching_up(view.reports.values()),
+            leases_s=election_leases(view),
         )
 
     def _no_quorum(self, error: NoQuorum, *, has_work: bool) -> StatusSnapshot:
@@ -121,6 +122,11 @@ def _has_work(view: StatusView) -> bool:
     needs_runs = any(facts.use.needs_runs for facts in view.facts if facts.use)
     has_slots = any(facts.seats[0].tenure.slot != NO_SLOT for facts in view.facts)
     return has_slots or needs_runs or any(report.work for report in view.reports.values())
+
+
+def election_leases(view: StatusView) -> dict[str, int]:
+    """Return the lease of each role that is recorded as an election, in seconds."""
+    return {facts.role: facts.use.lease_s for facts in view.facts if facts.use and facts.use.lease_s}
 
 
 def _retries(view: StatusView) -> dict[str, Retries]:

@@ -162,6 +162,9 @@ class Tracker:
             return self._warn_after_s
         if problem.kind == ProblemKind.MISSED and problem.role in snapshot.catching_up:
             return MAY_TAKE_S  # not forever, because the node's timer may be broken
+        if problem.kind == ProblemKind.LEASE_EXPIRED:
+            # An ordinary failover comes with the next election, which is due within a lease.
+            return _CONFIRM_S + snapshot.leases_s.get(problem.role or "", 0)
         if is_failed_job(problem.kind):
             job = find_row(snapshot.work, problem.role)
             if isinstance(job, ScheduledJob) and job.role in snapshot.retries:

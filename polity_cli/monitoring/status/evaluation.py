@@ -59,17 +59,18 @@ def evaluate(
     now_s: float,
     voters: VoterHealth | None = None,
     marks: Mapping[str, SeatFacts] | None = None,
+    of_all_roles: Iterable[Problem] = (),
 ) -> Work:
     """Return the state and the problems of all roles at the Unix time `now_s`.
 
-    `marks` holds the drain record of each drained node.
+    `marks` holds the drain record of each drained node. The problems `of_all_roles` are listed first.
     """
     drains = marks or {}
     reports = view.reports
     roles = list(with_view(roles, view))
     pauses = pauses_of(roles)
     table = _RoleTable(now_s, reports, view.silent)
-    problems: list[Problem] = []
+    problems = list(of_all_roles)
     for facts in roles:
         problems += with_differences(facts, table.add(facts))
     has_work = bool(table.services or table.jobs)

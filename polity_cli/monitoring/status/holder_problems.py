@@ -3,9 +3,11 @@
 from collections.abc import Iterator, Sequence
 
 from polity_cli.core.client.explain import manual_release_hint, recall_command
+from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import Origin
 from polity_cli.monitoring.status.idle import IdleCause
 from polity_cli.monitoring.status.kinds import ProblemKind
+from polity_cli.monitoring.status.node_problems import duration
 from polity_cli.monitoring.status.service_hints import how_to_start
 from polity_cli.monitoring.status.work import (
     Level,
@@ -31,7 +33,7 @@ def stuck_holders(facts: RoleFacts, level_if_idle: Level = Level.WARNING) -> Ite
         elif seat.idle:
             yield _idle_problem(facts, seat, level_if_idle)
         elif seat.gone and not seat.election_fault:
-            yield _holder_gone_problem(facts.role, seat)
+            yield _holder_gone_problem(facts, seat)
         elif _is_suspended(facts, seat):
             yield _suspended_problem(facts.role, seat, level_if_idle)
 
@@ -90,12 +92,19 @@ def _manual_release_problem(role: str, seat: SeatFacts, level: Level) -> Problem
     return Problem(level, ProblemKind.IDLE, role, text, hint)
 
 
-def _holder_gone_problem(role: str, seat: SeatFacts) -> Problem:
-    hint = (
-        f"if that node will not come back, release the role with `{recall_command(seat.name, seat.tenure)}`"
-    )
+def _holder_gone_problem(facts: RoleFacts, seat: SeatFacts) -> Problem:
+    node = seat.tenure.holder
     text = _describe_holder(seat)
-    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, role, text, hint, down_holder=seat.tenure.holder)
+    release = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
+    if seat.lease is not None:  # after a recall, the next holder would wait for the lease too
+        left = f", in {duration(seat.lease.left_s)}" if seat.lease.left_s else ""
+        hint = f"the role moves with the first election after its lease has expired{left}"
+    elif seat.is_kept or (facts.use is not None and facts.use.kind is Kind.LOCK):
+        text += "; the lock's command may have failed"  # only that node knows whether the lock has halted
+        hint = f"check what the command has done on {node}. If the other nodes may continue, {release}"
+    else:
+        hint = f"if that node will not come back, {release}"
+    return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, facts.role, text, hint, down_holder=node)
 
 
 def _describe_holder(seat: SeatFacts) -> str:
@@ -110,6 +119,7 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
     for seat in facts.seats:
         if seat.pin is not None:
             pin = Maintenance(facts.role, seat.pin.reason, utc(seat.pin.since) if seat.pin.since else None)
+    leases_left_s = [seat.lease.left_s for seat in facts.seats if seat.lease is not None]
     return Service(
         role=facts.role,
         state=state,
@@ -122,6 +132,8 @@ def row_of(facts: RoleFacts, state: ServiceState) -> Service:
         members=_resources_of(facts, holders),
         restarts=sum(report.work.restarts for report in facts.reported if report.work.is_running),
         pin=pin,
+        lease_s=facts.use.lease_s if facts.use and leases_left_s else None,
+        lease_left_s=min(leases_left_s, default=None),
     )
 
 

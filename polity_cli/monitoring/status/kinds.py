@@ -64,6 +64,9 @@ class ProblemKind(StrEnum):
     LONG_LEASE = "long_lease"
     HOLDER_SILENT = "holder_silent"
 
+    # All roles at once: `shared_lease.py`
+    SHARED_LEASE = "shared_lease"
+
     # What `polity service add` has set up: `setup_problems.py`
     UNGUARDED = "unguarded"
     DOUBLE_MOUNT = "double_mount"

@@ -56,7 +56,7 @@ def _entry_for_node(problems: Sequence[Problem]) -> Problem:
     text = f"{node} is down, but still holds {few(_roles_of(problems))}"
     if errors := [problem for problem in problems if problem.level is Level.ERROR]:
         text += f"; not running: {few(_roles_of(errors))}"
-    hint = f"if {node} will not come back, release its roles. `polity status --all` shows how"
+    hint = "`polity status --all` shows the next step for each role"
     return problems[0]._replace(role=None, text=text, hint=hint, node=node)
 
 

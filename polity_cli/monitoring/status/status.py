@@ -137,7 +137,8 @@ class Status:
         error: PolityError | None = None
         voters: VoterListStatus | None = None
         work: Work | None = None
-        options = SessionOptions(waits_for_agent=self._is_once)  # a scrape has no time to spare
+        # A scrape has no time to spare for a slow agent.
+        options = SessionOptions(waits_for_agent=self._is_once, advises_rescue=True)
         try:
             with self._client.session(limit_s=_SERF_TIMEOUT_S, options=options) as session:
                 self._node = session.node
@@ -195,7 +196,8 @@ class Status:
         self._survey.ask_nodes(session)
         is_silent = voters and any(row.node == session.node and not row.answers for row in voters.voters)
         with own_voter.ignoring_ledger(session) if is_silent else nullcontext():
-            self._update_roles(session, tenures, has_quorum=True)
+            voted = [row.node for row in voters.voters if row.answers] if voters else []
+            self._update_roles(session, tenures, has_quorum=True, voted=voted)
 
     def _update_from_ledger(self, session: Session) -> None:
         """Add the changes that this node's ledger has seen since the last read, which may be days ago."""
@@ -228,10 +230,12 @@ class Status:
             return _ROLES_TIMEOUT_S
         return _ONE_SHOT_TIMEOUT_S if self._is_once else _LISTING_TIMEOUT_S
 
-    def _update_roles(self, session: Session, tenures: Mapping[str, Tenure], *, has_quorum: bool) -> None:
+    def _update_roles(
+        self, session: Session, tenures: Mapping[str, Tenure], *, has_quorum: bool, voted: Sequence[str] = ()
+    ) -> None:
         """Rebuild the facts, the addresses of holders and voters, and the roles' JSON."""
         self._tenures = tenures
-        self._facts = self._survey.update(session, tenures, may_ask=has_quorum)
+        self._facts = self._survey.update(session, tenures, may_ask=has_quorum, voted=voted)
         members = {node.name: node for node in session.last_members}
         holders = {tenure.holder for tenure in tenures.values()}
         voters = {voter.node for voter in session.voter_list().voters}
@@ -252,6 +256,9 @@ class Status:
         is_present = holder is not None and holder.status in (MemberStatus.ALIVE, MemberStatus.LEAVING)
         is_gone = seat.is_held and not is_present
         is_stuck = self._confirmed_at is not None and (is_gone or seat.idle is not None)
+        needs_recall = (
+            is_stuck and seat.lease is None
+        )  # an election with a lease moves by itself, and no sooner
         return {
             "role": seat.name,
             "holder": seat.tenure.holder,
@@ -261,7 +268,7 @@ class Status:
             "reason": "" if change is None else change.reason,
             "waiting": self._survey.waiting.get(seat.name),
             "idle": None if seat.idle is None else str(seat.idle),
-            "recall": recall_command(seat.name, seat.tenure) if is_stuck else None,
+            "recall": recall_command(seat.name, seat.tenure) if needs_recall else None,
             "is_elected": facts.is_elected(seat),
             "is_leaderless": facts.may_be_elected and seat.tenure.is_leaderless,
         }

@@ -21,6 +21,7 @@ from polity_cli.monitoring.status.elections import ElectedRoles
 from polity_cli.monitoring.status.evaluation import evaluate
 from polity_cli.monitoring.status.idle import IdleCause, IdleRoles
 from polity_cli.monitoring.status.node_problems import VoterHealth, is_clock_right
+from polity_cli.monitoring.status.shared_lease import SharedLease
 from polity_cli.monitoring.status.work import RoleFacts, SeatFacts, Work
 from polity_cli.monitoring.view.queues import read_member_view
 from polity_cli.monitoring.view.reader import read_view
@@ -74,6 +75,8 @@ class StatusSurvey:
         self._max_age_s = NOW_S if is_once else _MAX_INSPECTION_AGE_S
         self._idle = IdleRoles(self._now)
         self._elected = ElectedRoles()
+        self._shared_lease = SharedLease()
+        self._voted: Collection[str] = ()
         self.changes = RecentChanges(is_once=is_once, now=self._now)
         self.waiting: Mapping[str, list[str]] = {}
         self.marks: Mapping[str, SeatFacts] = {}
@@ -93,11 +96,14 @@ class StatusSurvey:
         self._asked_at = cluster_time(self.reports, voters)
         self._asked_s = monotonic()
 
-    def update(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> list[RoleFacts]:
+    def update(
+        self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool, voted: Collection[str] = ()
+    ) -> list[RoleFacts]:
         """Return the facts about each role. `listed` is the result of `read_active`.
 
-        Without `may_ask`, only this node's ledger is read.
+        Without `may_ask`, only this node's ledger is read. The nodes in `voted` have just answered as voters.
         """
+        self._voted = voted
         is_misleading = may_ask and self._is_ledger_misleading(session)
         with ignoring_ledger(session) if is_misleading else nullcontext():
             return self._read_facts(session, listed, may_ask=may_ask)
@@ -134,10 +140,11 @@ class StatusSurvey:
         if not may_ask:
             return facts
         deadline = Deadline(_ONE_SHOT_TIMEOUT_S if self._is_once else _IDLE_TIMEOUT_S)
-        return self._elected.with_faults(session, facts, view, self._now(), deadline)
+        self._shared_lease.update(session, deadline.within(deadline.left_s() / 2))
+        return self._elected.with_faults(session, facts, view, self._voted, self._now(), deadline)
 
     def evaluate(self, facts: Iterable[RoleFacts], voters: VoterHealth | None = None) -> Work:
-        return evaluate(facts, self._view, self._asked_at, voters, self.marks)
+        return evaluate(facts, self._view, self._asked_at, voters, self.marks, self._shared_lease.problems())
 
     def _read_view(self, session: Session, listed: Mapping[str, Tenure], *, may_ask: bool) -> View:
         if not may_ask:

@@ -10,6 +10,7 @@ from enum import StrEnum
 from typing import NamedTuple
 
 from polity_cli.core.consensus.history import HistoryEntry
+from polity_cli.core.consensus.messages import Leased
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations.holder_kinds import may_be_held_by_run
@@ -62,6 +63,12 @@ class SeatFacts(NamedTuple):
     pin: Pin | None = None
     election_fault: str | None = None
     """The `ProblemKind` that `elections.py` has found."""
+    lease: Leased | None = None
+    """The latest lease of the seat, if it is elected with `--lease`."""
+    port: int | None = None
+    """The direct port of a holder whose agent does not answer."""
+    is_kept: bool = False
+    """Whether a holder that looks elected was found to have a kept or halted lock."""
 
     @property
     def is_held(self) -> bool:
@@ -229,6 +236,8 @@ class Service(NamedTuple):
         restarts (int): How often polity restarted a crashed unit in the last ten minutes.
         pin (Maintenance | None): The service's pin, if it is pinned.
         mirror (Mirror | None): The state of its DRBD mirror, if it has one.
+        lease_s (int | None): The lease of a role that is elected with one, in seconds.
+        lease_left_s (int | None): The seconds until the first lease of its holders expires.
     """
 
     role: str
@@ -247,6 +256,8 @@ class Service(NamedTuple):
     restarts: int = 0
     pin: Maintenance | None = None
     mirror: Mirror | None = None
+    lease_s: int | None = None
+    lease_left_s: int | None = None
 
     def data(self) -> dict[str, object]:
         """Return a dictionary in the format of `polity status --json`."""
@@ -360,7 +371,7 @@ class Work(NamedTuple):
         """A one-line summary of the services and jobs. Its opening words are stable."""
         if self.level is Level.ERROR:
             errors = [problem for problem in self.problems if problem.level is Level.ERROR]
-            roles = dict.fromkeys(problem.role or "no quorum can write" for problem in errors)
+            roles = dict.fromkeys(_subject(problem) for problem in errors)
             clauses = [f"Work is not being done: {few(list(roles))}"]
         else:
             clauses = [*self._describe_active_work(), *self._special_states(), *_warnings(self.problems)]
@@ -471,6 +482,13 @@ def few(names: Sequence[str]) -> str:
 def describe_down_nodes(nodes: Sequence[str]) -> str:
     """Return a clause such as "node db1 is down", for one node or more."""
     return f"node {nodes[0]} is down" if len(nodes) == 1 else f"nodes {few(nodes)} are down"
+
+
+def _subject(error: Problem) -> str:
+    """Return what the headline lists for an error."""
+    if error.kind == ProblemKind.SHARED_LEASE:
+        return "no role can fail over"
+    return error.role or "no quorum can write"
 
 
 def _warnings(problems: Sequence[Problem]) -> list[str]:

@@ -36,7 +36,11 @@ def refuse_idle_roles(session: Session, node: str, roles: Iterable[str], subject
 
 def _hint(locks: list[str]) -> str:
     if not locks:
-        return "move each role to another node with `polity transfer`, or release them all with " + _FORCE
+        return (
+            "move each role to another node with `polity transfer`. "
+            + _FORCE
+            + " releases them all, but does not wait for a script that is still running"
+        )
     return (
         f"check `polity who {shell_word(locks[0])}`, and repeat a command that has failed. "
         + _FORCE

@@ -1,24 +1,32 @@
 """`polity elect --lease`. `tests/proofs/simulation/leased_elections.py` has the races."""
 
+import re
+from unittest.mock import Mock
+
 import pytest
 
 from polity_cli import BadInput, LostElection, Polity
+from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.messages import Renew
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import PAUSED, PINNED, VOTER_LIST
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
+from polity_cli.core.election.attempt import TakeOverAttempt
+from polity_cli.core.election.eligibility import NotEligible, check_may_renew
 from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.seat_choice import SeatChoice
 from polity_cli.core.election.steps import run_election
+from polity_cli.core.election.timing import HEAD_START_S
 from polity_cli.core.operations import uses
 from polity_cli.devcluster import wait_for
 from polity_cli.errors import Drained, NoQuorum, NotFit, OutcomeUnknown, RoleTaken
 from polity_cli.roles.run.spec import CommandSpec, RunSpec
 from polity_cli.roles.run.use import RecordedAsElection, check_no_election
 from polity_cli.system.clock import Deadline
+from polity_cli.system.stop import Stop
 from polity_cli.testing import FakeCluster
 from tests.proofs.simulator.elections import elect_role, lease_role
 from tests.proofs.simulator.only_if import SimulatedOnlyIf
@@ -113,10 +121,52 @@ def test_a_new_holder_waits_for_the_leases_that_a_rescue_has_merged(five):
         elect(five, "n2")
 
 
-def test_a_holder_that_renews_during_a_candidates_turn_stays(five):
+@pytest.mark.parametrize(("status", "waits"), [("alive", True), ("failed", False), ("left", False)])
+def test_a_holder_gets_a_head_start_unless_it_is_gone(five, status, waits):
+    five.status["n1"] = status
     five.sleep(100)
-    five.before("tenure_of", elect, five, "n1")
+    started_s = five.now_s
+    assert elect(five, "n2") is Verdict.WON
+    assert (five.now_s - started_s >= HEAD_START_S) is waits
+
+
+def test_the_head_start_leaves_time_for_the_transfer(five):
+    five.sleep(100)
+    session = five.session("n2")
+    election = LeasedElection(session, "report", 90)
+    assert run_election(session, ElectionRequest("report"), Deadline(5), election).error is None
+
+
+def test_a_holder_that_renews_just_before_the_transfer_stays(five, monkeypatch):
+    shipped = TakeOverAttempt.objection
+
+    def renew_after_objection(attempt):
+        found = shipped(attempt)
+        assert (found, elect(five, "n1")) == (None, Verdict.HELD)
+
+    monkeypatch.setattr(TakeOverAttempt, "objection", renew_after_objection)
+    five.sleep(100)
     assert (elect(five, "n2"), len(log_of(five))) == (Verdict.LOST, 1)
+
+
+def test_a_failing_only_if_stops_the_renewals_but_not_a_plain_election(five, monkeypatch):
+    only_if = SimulatedOnlyIf(monkeypatch, "report")
+    only_if.failing = {"n1"}
+    five.sleep(60)
+    with pytest.raises(NotEligible):
+        elect(five, "n1")
+    assert (elect(five, "n1", lease_s=0), elect(five, "n2")) == (Verdict.HELD, Verdict.LOST)
+    five.sleep(35)
+    assert (elect(five, "n2"), only_if.runs) == (Verdict.WON, ["n1", "n2"])
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "timeout_s"), [(0.05, 30), (600, 0.2)], ids=["its own", "the election's"]
+)
+def test_an_only_if_that_reaches_a_timeout_only_warns(limit_s, timeout_s):
+    policy = FailoverPolicy("report", only_if=("sleep", "600"), only_if_timeout=limit_s)
+    session = Mock(node="n1", stop=Stop(), failover_of=lambda _: policy)
+    assert "only_if timed out" in check_may_renew(session, "report", Deadline(timeout_s))
 
 
 def test_a_holder_that_is_replaced_during_its_renewal_loses(five):
@@ -219,12 +269,18 @@ def test_each_seat_has_its_own_lease(five):
     assert [seat_of(node) for node in ("n1", "n3")] == ["pool", None]
     five.sleep(60)
     assert [seat_of(node) for node in ("n3", "n6", "n1", "n2")] == ["pool#2", None, "pool", None]
-    five.session("n1").recall("pool")
-    uses.retire_election(five.session("n1"), "pool", Deadline(5))
     assert use_of(five, "pool") == ELECTION._replace(seats=2)
-    five.session("n3").recall("pool#2")
-    uses.retire_election(five.session("n3"), "pool", Deadline(5))
-    assert use_of(five, "pool") is None
+
+
+def test_a_loss_to_a_dead_seat_with_a_lease_advises_no_recall(five):
+    def error_of(node):
+        session = five.session(node)
+        election = LeasedElection(session, "pool", 90, 2)
+        return SeatChoice(session, "pool", 2).elect(ElectionRequest("pool"), Deadline(30), election).error
+
+    assert [error_of("n1"), error_of("n2")] == [None, None]
+    five.kill("n2")
+    assert error_of("n3").hint.startswith("the role moves once its holder has not asked")
 
 
 def test_the_fake_cluster_has_leases():
@@ -245,7 +301,9 @@ def test_the_fake_cluster_has_leases():
             assert held.valid
 
 
-@pytest.mark.parametrize("arguments", [{"lease_s": 0}, {"lease_s": 1.5}, {"lease_s": 9, "slot": "1"}])
+@pytest.mark.parametrize(
+    "arguments", [{"lease_s": 0}, {"lease_s": 86_401}, {"lease_s": 1.5}, {"lease_s": 9, "slot": "1"}]
+)
 def test_the_library_refuses_a_bad_lease(arguments):
     with FakeCluster(), Polity() as polity, pytest.raises(BadInput, match="lease_s"):
         polity.run_election("report", **arguments)
@@ -263,13 +321,20 @@ def test_the_commands_treat_it_as_an_elected_role(cluster):
         return {(it["kind"], it["role"]) for it in ask(n3, "status").data["work"]["problems"]}
 
     assert [quietly(node, "long", "1h") for node in (n1, n1, n2)] == [(OK, ""), (OK, ""), (NO, "")]
-    assert "holds elected roles" in ask(n1, "drain").data["error"]
+    too_long = n1.polity("elect", "long", "--lease", "2d")
+    assert (too_long.returncode, "use a job" in too_long.stderr) == (2, True)
+    assert re.search(r"WAITING +LEASE\nlong .* 60 min, \d+ min left", n3.polity("status").stdout)
+    refusal = ask(n1, "drain").data
+    assert "holds elected roles" in refusal["error"]
+    assert "does not wait for a script" in refusal["hint"]
     ok(ask(n1, "drain", "--force"))
     ok(ask(n1, "undrain"))
     assert quietly(n2, "long", "1h") == (NO, "")
     assert "the lease of n1 runs" in ask(n2, "elect", "long", "--lease", "1h").data["error"]
-    ok(ask(n3, "pause", "long"))
-    ok(ask(n3, "resume", "long"))
+    (advice,) = ok(ask(n3, "pause", "long")).data["warnings"]
+    assert advice.endswith("run `polity resume long && polity elect long` on n2")
+    ok(ask(n2, "resume", "long"))
+    ok(ask(n2, "elect", "long"))
 
     assert quietly(n1, "short", "1") == (OK, "")
     wait_for(lambda: ("lease_expired", "short") in problems(), 30, "the status to fail")
@@ -278,7 +343,7 @@ def test_the_commands_treat_it_as_an_elected_role(cluster):
 
 
 @pytest.mark.slow
-def test_every_lock_refuses_the_role_until_it_is_resigned_or_forgotten(cluster):
+def test_every_lock_refuses_the_role_until_it_is_forgotten(cluster):
     n1, n2, _ = cluster(3, voters="agent").nodes
 
     def lock(node, *options):
@@ -295,11 +360,24 @@ def test_every_lock_refuses_the_role_until_it_is_resigned_or_forgotten(cluster):
             pass
         assert polity.run_election("other", lease_s=60).result().holder == "n2"
     assert ok(ask(n1, "elect", "report", "--lease", "1h")).data["term"] == 1
-    ok(ask(n1, "resign", "report"))
-    assert lock(n2) == ran
-
-    ok(ask(n1, "elect", "report", "--lease", "1h"))
-    ok(ask(n2, "recall", "report"))
+    assert "`polity forget report`" in n1.polity("resign", "report").stderr
     assert lock(n2) == refused
     ok(ask(n2, "forget", "report"))
     assert lock(n2) == ran
+
+
+@pytest.mark.slow
+def test_cron_hears_of_an_only_if_that_fails_or_hangs_on_the_holder(cluster, tmp_path):
+    n1 = cluster(3, voters="agent")["n1"]
+    settings = tmp_path / "polity.toml"
+
+    def renew(only_if):
+        settings.write_text(f'[roles.report]\nonly_if = "{only_if}"\nonly_if_timeout = 2\n')
+        done = n1.polity("elect", "report", "--quiet", "--lease", "1h", "--config", str(settings))
+        return done.returncode, done.stderr
+
+    assert [renew("true"), renew("true")] == [(OK, "")] * 2
+    code, mail = renew("sleep 600")
+    assert (code, "only_if timed out" in mail) == (OK, True)
+    code, mail = renew("false")
+    assert (code, "the lease was not renewed" in mail) == (NO, True)

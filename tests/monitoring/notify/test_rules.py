@@ -125,6 +125,13 @@ def test_a_catch_up_delays_no_other_problem(problem):
     assert World().show(14, problem, catching_up={"backup"}) == ["FAIL"]
 
 
+@pytest.mark.parametrize(("lasts_s", "sent"), [(85, []), (110, ["FAIL", "OK"])])
+def test_an_expired_lease_is_notified_only_after_one_further_lease(lasts_s, sent):
+    world = World()
+    world.show(lasts_s, error("lease_expired", "poller"), leases_s={"poller": 90})
+    assert world.show(60) == sent
+
+
 def test_a_failure_fixed_by_a_retry_is_not_notified():
     world = World()
     world.show(64, FAILED, jobs=backup("failed"), retries=RETRIES)

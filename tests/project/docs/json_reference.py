@@ -216,6 +216,8 @@ PARTS: dict[str, tuple[Key, ...]] = {
         _more("members", "[text]", "the virtual IPs and units of a managed service"),
         _more("restarts", "count", "the number of restarts on the same node in the last ten minutes"),
         _more("mirror", "mirror?", "the disk that DRBD mirrors, with `--fence disk`"),
+        _more("lease_s", "integer?", "the lease of a role that is elected with one, in seconds"),
+        _more("lease_left_s", "integer?", "the seconds until its first lease expires"),
     ),
     "mirror": (
         _more("resource", "text", "the name of the DRBD resource"),
@@ -325,7 +327,7 @@ PARTS: dict[str, tuple[Key, ...]] = {
             "lease_over|no_run?",
             "why [nothing is running](status.md#problems) on the holder",
         ),
-        _more("recall", "text?", "the command that frees the role if its holder is gone or idle"),
+        _more("recall", "text?", "the command that frees a stuck role; null for an election with a lease"),
         _more(
             "is_elected", "yes/no", "whether the role has a holder without a lease, as after `polity elect`"
         ),

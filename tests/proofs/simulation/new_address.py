@@ -150,7 +150,7 @@ def _recommends_rescue(session):
         session.tenure_of(ROLE)
     explain_missing_votes(session, raised.value)
     advice = advice_on_voters(answering_voters(session, deadline=Deadline(10)))
-    return ["rescue" in raised.value.hint, "rescue" in advice]
+    return ["too many voters are gone" in raised.value.hint, "rescue" in advice]
 
 
 def _move_holder(pods):

@@ -39,10 +39,11 @@ class Answer(NamedTuple):
         return json.loads(self.stdout) if self.stdout.startswith("{") else {}
 
     def recommends(self, command):
-        """Whether an error names this command as the next step, rather than as a possible cause."""
-        return self.code != 0 and bool(
-            re.search(f"(?<!have used )`polity {command}", self.stdout + self.stderr)
-        )
+        """Whether an error leads to this command as the next step, and not only as a possible cause."""
+        pattern = f"(?<!have used )`polity {command}"
+        if command == RESCUE:  # cron's mail leaves the command itself to `polity status`
+            pattern += "|too many voters are gone"
+        return self.code != 0 and bool(re.search(pattern, self.stdout + self.stderr))
 
     def __str__(self):
         error = " ".join(self.json.get(key) or "" for key in ("error", "hint")).strip()

@@ -7,7 +7,7 @@ import pytest
 from tests.real.cloud import checkers
 from tests.real.cloud.checkers import OVERLAP, Answer, History, Violation
 
-ADVICE = json.dumps({"error": "no quorum", "hint": "see `polity voters rescue --help`"})
+ADVICE = json.dumps({"error": "no quorum", "hint": "too many voters are gone. Run `polity status`"})
 
 
 def answers(*codes):

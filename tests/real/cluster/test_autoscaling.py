@@ -147,7 +147,9 @@ def test_a_departed_voter_is_contacted_only_after_the_quorum_is_lost(group):
     lost = ask(n1, "who", "report")
     assert lost.code == NO_QUORUM
     assert "n2 has left Serf, n3 has left Serf" in lost.data["hint"]
-    assert "polity voters rescue" in lost.data["hint"]
+    assert "`polity status`" in lost.data["hint"]
+    assert "rescue" not in lost.data["hint"]
+    assert "polity voters rescue" in n1.polity("status").stderr
 
 
 @pytest.mark.release

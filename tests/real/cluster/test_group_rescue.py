@@ -85,7 +85,8 @@ def test_one_of_several_rescues_on_spares_succeeds_and_all_nodes_follow(group):
         assert (refused.code, "still has a quorum" in refused.data["error"]) == (UNFIT, True), refused
 
     lose(made, "n1", "n2", "n3")
-    for command in (["elect", "report"], ["voters"]):
+    assert "`polity status`" in ask(spares[0], "elect", "report").data["hint"]
+    for command in (["status"], ["voters"]):
         failed = ask(spares[0], *command)
         assert f"`polity {' '.join(RESCUE)}`" in failed.data["hint"], failed
     answers = ask_all(spares, *RESCUE)

@@ -135,7 +135,7 @@ def test_all_work_resumes_after_a_rescue(site_of, rescuer):
         site.pull_plug(host)
     (site.shared / "outage").touch()
     Instance.start(new)
-    wait_for(lambda: RESCUE in site[rescuer].run("polity who lock-db1").stderr, LIMIT_S, "the advice")
+    wait_for(lambda: RESCUE in site[rescuer].run("polity status").stderr, LIMIT_S, "the advice")
     if rescuer == "db1":  # the other rescues overtake the end of the survivor's work
         wait_for(
             lambda: "waits for the voters" in survivor.property("polity-service@service-db1", "StatusText"),
