@@ -101,7 +101,8 @@ def test_the_page_shows_idle_roles_and_waiters(show):
     assert texts(browser, ".holder") == ["n2 10.0.0.2\nnot running there\nterm 1", "n2 10.0.0.2"]
     assert texts(browser, ".waiting") == ["n1", "<b>n3</b>, n4, n5, n6, n7 and 2 more"]
     assert texts(browser, ".help") == [
-        "Start polity run on n2, or release the role from any node:\npolity recall '<i>  `a`'"
+        "see polity log web",
+        "Start polity run on n2, or release the role from any node:\npolity recall '<i>  `a`'",
     ]
     for width in (1400, 390):
         browser.emulate(width=width)
@@ -267,6 +268,15 @@ def test_a_dead_holder_leads_the_page_in_the_colour_of_a_warning(show):
     assert browser.run(HEADLINE) == "Node n3 is down, but still holds 40 roles."
     assert browser.run(COLOUR) != healthy_colour
     assert texts(browser, "#problems b") == ["n3 is down, but still holds r0, r1, r2 and 37 more"]
+
+
+@pytest.mark.slow
+def test_no_problem_is_hidden_behind_show_all_or_lacks_a_row(show):
+    names = [f"r{n}" for n in range(30)]
+    problems = [Problem(Level.WARNING, "unfit", name, "is unwell", "see a doctor") for name in [*names, "x"]]
+    browser = show(roles=[ROW | {"role": name} for name in ["a", *names]], work=Work(problems).data())
+    assert texts(browser, "#roles .warning th") == texts(browser, "#roles th") == [*names, "x"]
+    assert texts(browser, "#roles .help") == ["see a doctor"] * 31
 
 
 def clock_time(browser, iso, length):

@@ -147,6 +147,47 @@ def text_of(selector):
 ROLES = "[...document.querySelectorAll('#roles th')].map((it) => it.innerText)"
 
 
+MARKED = "[...document.querySelectorAll('#roles :is(.error, .warning) th')].map((it) => it.innerText)"
+
+
+def filtered(browser, words):
+    browser.run(f"document.querySelector('#filter').value = {json.dumps(words)}; showRoles()")
+    return browser.run(ROLES)
+
+
+@pytest.mark.slow
+def test_every_role_with_a_problem_has_a_marked_row_with_its_next_step(nodes, url, tmp_path):
+    n1, _, n3 = nodes.nodes
+    assert n3.polity("run", "upgrade", "--keep-on-failure", "--", "false").returncode == 1
+    with n1.serf() as serf, Polity(serf, state_dir=str(n1.state_dir)) as library:
+        for number in range(25):
+            library.run_election(f"shard-{number}").result()
+        library.run_election("zone-poller", lease_s=1).result()
+        library.run_election("report", lease_s=3600).result()
+    n3.kill()
+    with Browser(tmp_path / "profile") as browser:
+        browser.open(url)
+        browser.wait_for(
+            f"{cells('upgrade')}.cause?.includes('may have failed') && {cells('zone-poller')}.help"
+        )
+        assert browser.run(ROLES)[:2] == browser.run(MARKED) == ["zone-poller", "upgrade"]
+        assert "check the cron entry" in browser.run(cells("zone-poller"))["help"]
+        assert browser.run(cells("upgrade"))["help"].endswith("\npolity recall --holder n3 --term 1 upgrade")
+        assert browser.run(cells("report"))["holder"].endswith("lease 60\N{NO-BREAK SPACE}min")
+        check_appearance(browser, tmp_path / "problems")
+        assert filtered(browser, "not renewed") == ["zone-poller"]
+        assert filtered(browser, "Has Failed") == ["upgrade"]
+        assert filtered(browser, "60 min") == ["report"]
+        assert len(filtered(browser, "")) == 24
+
+        browser.run("document.querySelector('#all').focus()")
+        for rows in (28, 24):
+            browser.ask("Input.dispatchKeyEvent", type="keyDown", key="Enter", text="\r")
+            browser.wait_for(f"{ROLES}.length == {rows}")
+            browser.run("new Promise((done) => requestAnimationFrame(() => setTimeout(done)))")
+            assert browser.run("document.activeElement.id") == "all"
+
+
 @pytest.mark.slow
 def test_the_page_agrees_with_the_status(nodes, url, tmp_path):
     n1, n2, n3 = nodes.nodes
@@ -165,11 +206,12 @@ def test_the_page_agrees_with_the_status(nodes, url, tmp_path):
         browser.open(url)
         browser.wait_for(f"{cells(halted[-1])}.holder?.endsWith('halted')")
         assert browser.run(ROLES)[:11] == [*halted, "scheduler", "primary"]
-        assert browser.run(text_of("#roles")).count("halted") == 9
+        for role in halted:
+            assert f"polity recall --holder n2 --term 1 {role}" in browser.run(cells(role))["help"]
+        assert browser.run(MARKED) == halted
         assert browser.run("document.querySelector('#omitted').offsetHeight")
         check_appearance(browser, tmp_path / "halts")
-        browser.run("document.querySelector('#filter').value = 'halted'; showRoles()")
-        assert browser.run(ROLES) == halted
+        assert filtered(browser, "halted") == halted
 
         n3.kill()
         browser.wait_for(f"{text_of('#state')}.includes('polity voters remove')")

@@ -4,7 +4,7 @@
 const EVERY_MS = 3000;
 const TIMEOUT_MS = 20000;
 const CURRENT_MS = 9000; // how long a response counts as current: the pause, and a read that waits for a frozen voter
-const FIRST_ROLES = 24; // how many rows each table has before "Show all" is clicked
+const FIRST_ROLES = 24; // how many rows a table has before "Show all" is clicked, unless more have a problem
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
 const WIDTHS = { services: [5, 5, 5, 5, 7.5], jobs: [5, 5, 5, 5, 7.5], roles: [5, 5, 4, 2, 3.5, 7.5] }; // of the columns
@@ -64,8 +64,9 @@ function time(iso) {
   return element;
 }
 
-function duration(start, end) {
-  const seconds = Math.max(0, (new Date(end) - new Date(start)) / 1000);
+const duration = (start, end) => inUnits(Math.max(0, (new Date(end) - new Date(start)) / 1000));
+
+function inUnits(seconds) {
   if (seconds < 120) return `${seconds} s`;
   return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
 }
@@ -88,7 +89,9 @@ const isIdle = (row) => Boolean(row.idle);
 // Without a quorum no holder is flagged as down, because this node may be the one that is partitioned.
 const needsHelp = (row) => state.outcome === "told" && (isGone(row) || isIdle(row));
 const problemsOf = (role) => problemsByRole.get(role) ?? [];
-const hasError = (row) => problemsOf(row.role).some((one) => one.level === "error");
+// Advice that is out of date could do harm.
+const causesOf = (role) => problemsOf(role).map((one) => (isCurrent() ? one : { ...one, hint: "" }));
+const levelOf = (problems) => ["error", "warning"].find((level) => problems.some((one) => one.level === level)) ?? "";
 const commandState = (problems) => problems.find(({ kind }) => COMMAND_STATES.includes(kind))?.kind;
 const cannotWrite = (voter) => voter.can_write === false;
 // The wall clock also advances while this computer sleeps.
@@ -172,9 +175,10 @@ function outlook({ may_fail: spare, has_quorum: hasQuorum }, more) {
 }
 
 // A backtick in a role's name must not end the code in a hint.
+const adviceFor = (role, hint) => (role?.includes("`") ? [hint] : withCommands(hint));
+
 function problemItem({ level, role, text, hint }) {
-  const advice = role?.includes("`") ? [hint] : withCommands(hint);
-  return make("li", level, make("b", "", named(text)), make("span", "soft", ...advice));
+  return make("li", level, make("b", "", named(text)), make("span", "soft", ...adviceFor(role, hint)));
 }
 
 function maintenanceItem([what, { name, reason, since }]) {
@@ -237,6 +241,13 @@ function help(row) {
   return [...text, make("code", "command", row.recall)];
 }
 
+// The hint of a problem. If it ends with the command that releases one of the seats, that is set apart for copying.
+function nextStep({ role, hint }, seats) {
+  const recall = seats.map((seat) => seat.recall).find((command) => command && hint.endsWith(`\`${command}\``));
+  if (!recall) return adviceFor(role, hint);
+  return [...adviceFor(role, hint.slice(0, -recall.length - 2)), make("code", "command", recall)];
+}
+
 function withRole(role, element) {
   element.setAttribute("role", role);
   return element;
@@ -246,16 +257,18 @@ const cell = (className, ...children) => withRole("cell", make("td", className, 
 const line = (className, ...children) => make("div", className, ...children.filter(Boolean));
 
 // Each cell gets the heading of its column, for narrow screens. Causes and advice take lines of their own.
-function tableRow(id, { role, causes = [], seats }, cells) {
+function tableRow(id, { role, causes, seats }, cells) {
   const head = withRole("rowheader", make("th", "", named(role)));
   head.scope = "row";
   const headings = $(id).parentElement.querySelectorAll("thead th");
   cells.forEach((one, index) => (one.dataset.heading = headings[index + 1].textContent));
-  const notes = [
-    ...causes.map(({ level, text }) => cell(`cause ${level === "error" ? "accent" : "soft"}`, named(unbroken(text)))),
-    ...seats.filter((seat) => seat.recall).map((seat) => cell("help", ...help(seat))),
-  ];
-  return withRole("row", make("tr", "", head, ...cells, ...notes));
+  const problems = causes.flatMap((cause) => [
+    cell(`cause ${cause.level === "error" ? "accent" : ""}`, named(unbroken(cause.text))),
+    ...(cause.hint ? [cell("help soft", ...nextStep(cause, seats))] : []),
+  ]);
+  const unadvised = seats.filter((seat) => seat.recall && !causes.some((cause) => cause.hint.includes(seat.recall)));
+  const recalls = unadvised.map((seat) => cell("help soft", ...help(seat)));
+  return withRole("row", make("tr", levelOf(causes), head, ...cells, ...problems, ...recalls));
 }
 
 const isHeld = (seat) => ![null, PAUSED].includes(seat.holder);
@@ -302,18 +315,19 @@ function jobRow(job) {
 
 function roleRow(row) {
   const holder = isHeld(row) ? holderOf(row) : [make("span", "soft", row.holder === PAUSED ? "paused" : "vacant")];
+  const lease = isHeld(row) && row.lease && line("note", unbroken(`lease ${inUnits(row.lease)}`));
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
-  return tableRow("roles", { role: row.role, seats: [row] }, [
-    cell("holder", ...holder, row.commandState && make("span", "accent", row.commandState)),
+  return tableRow("roles", { ...row, seats: [row] }, [
+    cell("holder", ...holder, row.commandState && make("span", "accent", row.commandState), lease),
     cell("waiting", ...queue(row.waiting ?? [])),
-    cell("term", `${row.term}`),
+    cell("term", `${row.term ?? ""}`),
     cell("since soft", time(row.since)),
     cell("why soft", ...slot, unbroken(row.reason)),
   ]);
 }
 
 // A role with what its row needs from the rest of the state.
-function withDetails(row, runs) {
+function withDetails(row, runs, leases) {
   const run = runs.get(row.role)?.find((one) => one.term === row.term && one.fate === "running");
   const problems = [...problemsOf(row.role), ...problemsOf(roleOf(row.role))];
   return {
@@ -321,6 +335,8 @@ function withDetails(row, runs) {
     address: addressOf(row.holder),
     slot: run?.slot,
     needsHelp: needsHelp(row),
+    causes: [],
+    lease: leases.get(row.role) ?? leases.get(roleOf(row.role)),
     commandState: commandState(problems.filter((one) => one.node === row.holder)),
     recall: isCurrent() ? row.recall : null,
   };
@@ -394,18 +410,34 @@ function tables(runs) {
     most: work.seats,
     seats: [],
     runs: runs.get(work.role) ?? [],
-    causes: problemsOf(work.role),
-    hasError: hasError(work),
+    causes: causesOf(work.role),
+    hasError: levelOf(problemsOf(work.role)) === "error",
     commandState: commandState(problemsOf(work.role)),
   });
   const [services, jobs] = [state.work?.services ?? [], state.work?.jobs ?? []].map((found) => found.map(detailed));
   const byRole = new Map([...services, ...jobs].map((work) => [work.role, work]));
+  const leases = new Map((state.work?.held ?? []).map((held) => [held.role, held.lease_s]));
   const others = [];
   for (const row of state.roles) {
     const work = byRole.get(row.role) ?? byRole.get(roleOf(row.role));
-    (work?.seats ?? others).push(withDetails(row, runs));
+    (work?.seats ?? others).push(withDetails(row, runs, leases));
   }
+  addCauses(others, [...problemsByRole.keys()].filter((role) => role !== null && !byRole.has(role)));
   return [["services", services, serviceRow], ["jobs", jobs, jobRow], ["roles", others, roleRow]];
+}
+
+// Gives each problem of these roles to the seats that it concerns, or else to the first. A role without a row gets one.
+function addCauses(rows, roles) {
+  const byRole = grouped(rows, (row) => (problemsByRole.has(row.role) ? row.role : roleOf(row.role)));
+  for (const role of roles) {
+    const seats = byRole.get(role) ?? [{ role, holder: null, reason: "", causes: [] }];
+    if (!byRole.has(role)) rows.push(...seats);
+    for (const cause of causesOf(role)) {
+      const node = cause.node ?? cause.down_holder;
+      const concerned = seats.filter((seat) => (node ? seat.holder === node : seat.needsHelp));
+      for (const seat of concerned.length ? concerned : seats.slice(0, 1)) seat.causes.push(cause);
+    }
+  }
 }
 
 // Names the last table after its rows. A vacant role could be of any kind, and so could any role without a quorum.
@@ -429,35 +461,45 @@ function hideEmptyColumns(id) {
   table.style.setProperty("--columns", widths.map((width) => `minmax(0, ${width}fr)`).join(" "));
 }
 
+const needsAttention = (row) => row.causes.length > 0 || Boolean(row.needsHelp);
+
 // Rows that need attention come first, and vacant locks last, because a table shows only its first rows.
 function rank(row) {
-  if (row.hasError || row.needsHelp) return 0;
-  if (row.commandState || row.causes?.length) return 1;
+  if (levelOf(row.causes) === "error") return 0;
+  if (needsAttention(row)) return 1;
   if (row.holder !== null) return 2;
   return row.is_leaderless ? 3 : 4;
 }
 
+// The text that a row shows, and the nodes for which it has no room.
+function wordsOf(row, makeRow) {
+  const nodes = (row.seats ?? [row]).flatMap((seat) => [seat.holder ?? "vacant", ...(seat.waiting ?? [])]);
+  const texts = [...makeRow(row).cells].map((one) => one.textContent);
+  return [...texts, ...nodes].join("\n");
+}
+
+const searchable = (text) => text.replaceAll("\u00a0", " ").toLowerCase();
+
 function showRoles() {
-  const wanted = $("filter").value.trim().toLowerCase();
-  const nodesOf = (row) => (row.seats ?? [row]).flatMap((seat) => [seat.holder ?? "vacant", ...(seat.waiting ?? [])]);
-  const wordsOf = (row) => [row.role, ...nodesOf(row), ...(row.members ?? []), row.last?.node, row.commandState];
-  const matches = (row) => wordsOf(row).join("\n").toLowerCase().includes(wanted);
+  const wanted = searchable($("filter").value.trim());
   const runs = runsByRole();
   let [total, found, isLong] = [0, 0, false];
   for (const [id, all, makeRow] of tables(runs)) {
-    const rows = all.filter(matches).sort((a, b) => rank(a) - rank(b) || byName(a.role, b.role));
-    $(id).closest("section").hidden = !show(id, showsAll ? rows : rows.slice(0, FIRST_ROLES), makeRow);
+    const rows = all.filter((row) => !wanted || searchable(wordsOf(row, makeRow)).includes(wanted));
+    rows.sort((a, b) => rank(a) - rank(b) || byName(a.role, b.role));
+    const first = rows.filter((row, index) => index < FIRST_ROLES || needsAttention(row));
+    $(id).closest("section").hidden = !show(id, showsAll ? rows : first, makeRow);
     hideEmptyColumns(id);
     if (id === "roles") $("roles-title").textContent = rolesTitle(all, !total);
     total += all.length;
     found += rows.length;
-    isLong ||= rows.length > FIRST_ROLES && !showsAll;
+    isLong ||= rows.length > first.length;
   }
   $("filter").hidden = total <= FIRST_ROLES / 2 && !wanted;
   $("count").textContent = wanted ? `${found} of ${total}` : total > FIRST_ROLES / 2 ? `${total} roles` : "";
   $("all").hidden = !isLong;
   $("omitted").hidden = !state.may_omit_roles;
-  $("all").textContent = `Show all ${found}`;
+  $("all").textContent = showsAll ? "Show fewer" : `Show all ${found}`; // hiding it would lose the focus
   if (!total) $("count").replaceChildren(...withCommands("No roles yet. `polity elect ROLE` creates one, as does adding a job or a service."));
   const jobs = state.work?.jobs ?? [];
   for (const job of jobs) runs.delete(job.role);
@@ -519,8 +561,9 @@ async function update() {
 
 $("filter").addEventListener("input", showRoles);
 $("all").addEventListener("click", () => {
-  showsAll = true;
+  showsAll = !showsAll;
   showRoles();
+  if (!showsAll) $("all").scrollIntoView({ block: "nearest" });
 });
 document.addEventListener("visibilitychange", () => {
   if (state) render();
