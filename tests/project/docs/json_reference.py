@@ -722,7 +722,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key(
             "outcome",
             "added|changed|unchanged|dry_run|no_systemd",
-            "`no_systemd`: nothing was installed; see `crontab`",
+            "only releases up to 0.13.0 report `no_systemd`",
         ),
         Key("role", "text"),
         Key("schedule", "text"),
@@ -735,7 +735,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("change", "none|extra_run|skipped_run?", "the effect of a changed schedule"),
         Key("files", "[text]", "the files that change"),
         Key("has_changes", "yes/no", "whether the command writes a file, or enables or starts the timer"),
-        Key("crontab", "text?", "the entry for /etc/cron.d, on a machine without systemd"),
+        Key("crontab", "text?", "the job's entry in your crontab, unless a systemd timer starts it"),
     ),
     "job list": (
         Key("jobs", "[listed job]", "one entry for each distinct definition of a job"),
