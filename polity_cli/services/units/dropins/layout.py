@@ -95,6 +95,19 @@ def plan(service: ManagedService, wanted: Mapping[str, str]) -> FileChanges:
     return FileChanges(written, deleted)
 
 
+def plan_shared_files(service: ManagedService) -> FileChanges:
+    """Return the changes that bring the installed units of the fences up to date.
+
+    Unlike `wanted_files`, this needs neither the service's definition nor its resources, which may be broken.
+    """
+    written = {}
+    for fence in fences_of(service).values():
+        for path, text in fence.shared_files().items():
+            if read(path) not in ("", unit_texts.HEAD + text):
+                written[path] = unit_texts.HEAD + text
+    return FileChanges(written, [])
+
+
 def drop_ins_of(service: ManagedService) -> list[str]:
     """Return the paths of the drop-ins that this machine has for the service."""
     paths = []

@@ -7,7 +7,6 @@ while no claim has expired.
 import json
 import os
 import socket
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from math import ceil
@@ -30,6 +29,7 @@ from polity_cli.services.units.watchdog_owner import (
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline, sleep
 from polity_cli.system.log import logger
+from polity_cli.system.programs import own_program
 from polity_cli.system.unit_files import command_line
 from polity_cli.version import __version__
 
@@ -249,7 +249,7 @@ StartLimitIntervalSec=0
 
 [Service]
 Type=notify
-ExecStart={command_line([sys.executable, "-P", "-m", "polity_cli", "service", "own-watchdog"])}
+ExecStart={command_line([*own_program(), "service", "own-watchdog"])}
 RuntimeDirectory={FOLDER.removeprefix("/run/")}
 RuntimeDirectoryPreserve=yes
 OOMScoreAdjust=-1000

@@ -41,7 +41,10 @@ def reload_all() -> Iterator[Reloaded]:
     with layout.changing():
         needrestart.exempt_units()
         precedence_units.install()
-        systemd.systemctl("daemon-reload")  # an interrupted run may have written files
+        # Before the watchdog's owner restarts, because its old unit may name a program that is gone.
+        for service in ManagedService.all():
+            apply(layout.plan_shared_files(service))
+        systemd.systemctl("daemon-reload")  # always, because an interrupted run may have written files
         watchdog.restart_outdated_owner()
         for service in ManagedService.all():
             try:
