@@ -2,7 +2,6 @@
 
 import contextlib
 import secrets
-import sys
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
@@ -19,6 +18,7 @@ from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import BadInput, SerfError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import monotonic, shuffled, sleep, uniform
+from polity_cli.system.programs import python_command
 
 _MAX_START_ATTEMPTS = 3
 _JOIN_AGAIN_S = 5.0
@@ -46,7 +46,7 @@ class DevCluster:
         name_prefix: str = "n",
         rpc_auth: str | None = None,
         handler: str | None = None,
-        agent_command: Sequence[str] = (sys.executable, "-m", "polity_cli", "agent"),
+        agent_command: Sequence[str] = (*python_command(), "agent"),
         log_level: str = "info",
         serf_config: Mapping[str, Any] | None = None,
         env: Mapping[str, str] | None = None,

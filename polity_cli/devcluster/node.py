@@ -9,7 +9,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -18,6 +17,7 @@ from polity_cli.devcluster.settings import Settings
 from polity_cli.devcluster.wait import wait_for
 from polity_cli.errors import SerfError, Unfit
 from polity_cli.serf.client import SerfClient
+from polity_cli.system.programs import python_command
 
 SERF_HINT = (
     "install Serf, for instance with `RUNLEVEL=1 apt-get install serf`, where RUNLEVEL=1 "
@@ -219,7 +219,7 @@ class DevNode:
 
         Leaving the `with` block kills the command.
         """
-        argv = [sys.executable, "-m", "polity_cli", *args]
+        argv = [*python_command(), *args]
         command = self._children.spawn(argv, env=self.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         try:
             yield command

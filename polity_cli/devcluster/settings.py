@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from polity_cli.core.config.serf_handler import hook_path
 from polity_cli.errors import Unfit
+from polity_cli.system.programs import python_command, script_folder
 
 type Voters = Literal["hook", "agent", "none", "non-voter"]
 
@@ -30,7 +31,7 @@ class Settings:
     namespace: str = "polity"
     rpc_auth: str | None = None
     handler: str | None = None
-    agent_command: Sequence[str] = (sys.executable, "-m", "polity_cli", "agent")
+    agent_command: Sequence[str] = (*python_command(), "agent")
     log_level: str = "info"
     serf_config: Mapping[str, Any] = field(default_factory=dict)
     env: Mapping[str, str] = field(default_factory=dict)
@@ -62,9 +63,8 @@ class Settings:
         Variables of Serf and polity are not inherited, so a developer's own settings do not affect tests.
         """
         inherited = {k: v for k, v in os.environ.items() if not k.startswith(("SERF_", "POLITY_"))}
-        scripts = str(Path(sys.executable).parent)
         node_variables = {
-            "PATH": os.pathsep.join([scripts, inherited.get("PATH", os.defpath)]),
+            "PATH": os.pathsep.join([script_folder(), inherited.get("PATH", os.defpath)]),
             "SERF_RPC_ADDR": rpc_addr,
             "POLITY_STATE_DIR": str(state_dir),
             "POLITY_NAMESPACE": self.namespace,

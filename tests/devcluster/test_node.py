@@ -146,7 +146,7 @@ def test_the_voter_stops_before_its_serf_agent() -> None:
 
 
 INTERPRETER = """#!/bin/sh
-[ "$3" != hang ] || sleep 600
+[ "$4" != hang ] || sleep 600
 echo "$* $SERF_RPC_ADDR"
 echo talk >&2
 exit 3
@@ -164,7 +164,7 @@ def test_a_command_runs_on_its_node_and_is_stopped_at_its_timeout(
     node = trio["n2"]
     done = node.polity("who", "a role")
     assert (done.returncode, done.stderr) == (3, "talk\n")
-    assert done.stdout == f"-m polity_cli who a role {node.rpc_addr}\n"
+    assert done.stdout == f"-P -m polity_cli who a role {node.rpc_addr}\n"
     with pytest.raises(subprocess.TimeoutExpired):
         node.polity("hang", timeout_s=0.2)
     with node.popen("hang") as command:

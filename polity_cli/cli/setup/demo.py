@@ -27,6 +27,7 @@ from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.cron import cron_zone, current_datetime
 from polity_cli.system import processes
 from polity_cli.system.clock import Deadline, monotonic
+from polity_cli.system.programs import script_folder
 from polity_cli.system.signals import handle_stop_signals
 from polity_cli.system.threads import start_thread
 
@@ -231,7 +232,7 @@ class Tour:
         page = urlsplit(address)
         self.say(
             f"\nThe cluster stays until Ctrl-C. In another terminal, act as {node.name} with:\n\n"
-            f"  export PATH={shlex.quote(os.path.dirname(sys.executable))}:$PATH\n"
+            f"  export PATH={shlex.quote(script_folder())}:$PATH\n"
             f"  export {settings} POLITY_CONFIG={os.devnull}\n"
             f"  polity run mine -- echo hello\n"
             f"  curl -i {address}role/primary    # 200 OK from the holder, for a load balancer\n\n"

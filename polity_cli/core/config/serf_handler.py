@@ -4,17 +4,17 @@ import os
 import shlex
 import shutil
 import stat
-import sys
 from pathlib import Path
 
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.listener import account_name
+from polity_cli.system.programs import script_folder
 
 
 def hook_path() -> str | None:
-    """Return the absolute path of polity-hook: next to this interpreter, else in the PATH, else None."""
-    beside = os.path.join(os.path.dirname(os.path.abspath(sys.executable)), "polity-hook")
+    """Return the absolute path of polity-hook: that of this installation, else from the PATH, or None."""
+    beside = os.path.join(script_folder(), "polity-hook")
     path = beside if os.access(beside, os.X_OK) else shutil.which("polity-hook")
     return None if path is None else os.path.abspath(path)
 

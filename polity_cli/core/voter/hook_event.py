@@ -33,6 +33,7 @@ from polity_cli.system.files import make_private_folder
 from polity_cli.system.locks import is_locked
 lazy from polity_cli.core.config.settings import has_roles, is_candidate
 lazy from polity_cli.core.voter.hook_log import log_error
+lazy from polity_cli.system.programs import python_command
 
 _NAME_VARIABLES = {"query": "SERF_QUERY_NAME", "user": "SERF_USER_EVENT"}
 """The environment variable that has the event's name, by kind of event."""
@@ -169,15 +170,7 @@ def _start_failover(state_dir: str, namespace: str, event: str) -> None:
     """Start the failover process, which takes over any roles that are due."""
     # Without a state directory the process would conclude that this node was removed, and exit.
     make_private_folder(state_dir)
-    command = [
-        sys.executable,
-        "-P",
-        "-m",
-        "polity_cli.roles.failover.hook_process",
-        state_dir,
-        namespace,
-        event,
-    ]
+    command = [*python_command("polity_cli.roles.failover.hook_process"), state_dir, namespace, event]
     _spawn(command, os.devnull)  # the process opens the hook's log by itself
 
 
@@ -186,14 +179,7 @@ def _start_rejoining(state_dir: str, namespace: str, node: str) -> None:
     if os.environ.get("POLITY_TEND") != "0" and not is_locked(
         AddressBook(state_dir, namespace, node).lock_path
     ):
-        command = [
-            sys.executable,
-            "-P",
-            "-m",
-            "polity_cli.core.membership.hook_process",
-            state_dir,
-            namespace,
-        ]
+        command = [*python_command("polity_cli.core.membership.hook_process"), state_dir, namespace]
         _spawn(command, os.devnull)  # the process opens the hook's log by itself
 
 
@@ -203,7 +189,7 @@ def _start_reconciling(state_dir: str, namespace: str) -> None:
 
 def _start_polity(*arguments: str) -> None:
     """Start a `polity` command that outlives the hook, and whose output goes to the hook's log."""
-    command = [sys.executable, "-P", "-m", "polity_cli", *arguments]
+    command = [*python_command(), *arguments]
     path = os.environ.get("POLITY_HOOK_LOG")
     if not path:
         command = ["/bin/sh", "-c", '"$@" 2>&1 | logger -t polity-hook', "polity-hook", *command]

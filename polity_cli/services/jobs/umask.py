@@ -15,6 +15,7 @@ from tempfile import TemporaryDirectory
 from polity_cli.errors import Unfit
 from polity_cli.system import systemd
 from polity_cli.system.log import logger
+from polity_cli.system.programs import python_command
 from polity_cli.system.unit_files import read
 
 FOLDER = "/etc/pam.d"
@@ -37,7 +38,7 @@ def cron_umask(user: str) -> int | None:
     if not rules:
         return None
     try:
-        return int(systemd.run(sys.executable, "-P", "-m", __name__, user, rules))
+        return int(systemd.run(*python_command(__name__), user, rules))
     except (Unfit, ValueError) as error:
         logger.warning(
             "the job uses the umask %03o, because cron's umask could not be read from PAM: %s",

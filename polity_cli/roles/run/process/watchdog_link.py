@@ -6,7 +6,6 @@ It receives the term together with the order to start.
 
 import os
 import signal
-import sys
 from contextlib import ExitStack, suppress
 from functools import partial
 
@@ -18,6 +17,7 @@ from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec
 from polity_cli.system.clock import random_bytes
 from polity_cli.system.process_exit import foreground_group
+from polity_cli.system.programs import python_command
 
 
 class WatchdogLink:
@@ -107,7 +107,7 @@ def environment_of(spec: RunSpec, node: str) -> dict[str, str]:
 
 def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignment:
     # The watchdog has no connection to the voters, so it runs `polity resign` to release the role.
-    resign = [sys.executable, "-P", "-m", "polity_cli", "resign", *spec.command.connection_options]
+    resign = [*python_command(), "resign", *spec.command.connection_options]
     environment = environment_of(spec, node)
     if lock.invocation is not None:
         environment[INVOCATION_VARIABLE] = lock.invocation.id
