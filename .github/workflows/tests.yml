@@ -42,9 +42,10 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: actions/setup-python@v6
-        with:
-          python-version-file: .python-version
+      - name: Install conda-forge's Python, which the Debian package bundles
+        run: |
+          sudo "$CONDA/bin/conda" create --yes --prefix /opt/conda-python --override-channels --channel conda-forge \
+            "python=$(cat .python-version)" pip
       - name: Install the servers that scripts/setup leaves out under systemd
         run: |
           sudo apt-get -qq update
@@ -52,7 +53,7 @@ jobs:
       # Some tests run polity as other users, who cannot enter the home directory.
       - run: sudo cp -r . /polity-ci
       # sudo resets PATH, so the scripts would not find this Python.
-      - run: sudo "$(command -v python)" -m venv /polity-ci/.venv
+      - run: sudo /opt/conda-python/bin/python -m venv /polity-ci/.venv
       - run: sudo CI=true /polity-ci/.ci/run
       - if: github.event.schedule == '23 2 * * 0'
         run: sudo /polity-ci/scripts/release seeds alone tests

@@ -1,4 +1,4 @@
-# An image with Serf and polity. Put polity's Debian package next to this file.
+# An image with Serf and polity. Put polity's Debian package for the image's architecture next to this file.
 # The base can be any image with Debian 12 or newer, such as your application's.
 ARG BASE=debian:12-slim
 FROM $BASE

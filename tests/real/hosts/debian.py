@@ -12,7 +12,7 @@ from tests.real.hosts.package import run
 from tests.real.netns.namespace import ENV
 from tests.support.needs import demand
 
-_CONTENT = ("--variant=minbase", "--include=systemd-sysv,python3", "--skip=cleanup/apt")
+_CONTENT = ("--variant=minbase", "--include=systemd-sysv", "--skip=cleanup/apt")
 
 
 def commands(page: str, heading: str, prompt: str = "# ") -> list[str]:
@@ -24,7 +24,7 @@ def commands(page: str, heading: str, prompt: str = "# ") -> list[str]:
 
 @pytest.fixture(params=["bookworm", "trixie"])
 def debian(request: pytest.FixtureRequest, package: Path, tmp_path: Path) -> Iterator[Site]:
-    """Three machines with Debian 12 or 13. /run/shared has the package, and all it needs in one file."""
+    """Three machines with Debian 12 or 13 and no Python. /run/shared has the package, and all it needs."""
     demand(obstacle())
     if shutil.which("mmdebstrap", path=ENV["PATH"]) is None:
         demand("there is no `mmdebstrap` here; `scripts/setup --all` installs it")

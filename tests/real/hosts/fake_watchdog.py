@@ -10,6 +10,11 @@ from polity_cli.services.units import watchdog_owner
 from polity_cli.system.clock import boottime_s
 
 FED = "/run/fed"
+_WITH_THE_UNITS_PYTHON = r"""#!/bin/sh
+set -- $(sed -n 's/^ExecStart=//p' /etc/systemd/system/polity-watchdog.service | tr -d '"')
+case $1 in */polity) set -- $(sed -n '1s/^#!//p' "$1") ;; esac
+exec "$1" /usr/local/lib/fake_watchdog.py
+"""
 
 
 class Device:
@@ -33,11 +38,11 @@ def install(host):
     _replace_owner(host, f"/opt/polity/bin/python -m {__name__}")
 
 
-def install_without_tests(host, python):
-    """The same for the installation that this interpreter uses, which lacks the tests."""
-    path = "/usr/local/lib/fake_watchdog.py"
-    host.install(path, Path(__file__).read_text())
-    _replace_owner(host, f"{python} {path}")
+def install_without_tests(host):
+    """The same for an installation that lacks the tests. The owner fails if its unit is outdated."""
+    host.install("/usr/local/lib/fake_watchdog.py", Path(__file__).read_text())
+    host.install("/usr/local/lib/fake-watchdog", _WITH_THE_UNITS_PYTHON, mode=0o755)
+    _replace_owner(host, "/usr/local/lib/fake-watchdog")
 
 
 def _replace_owner(host, command):

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.real.hosts.machine import Site, obstacle
-from tests.real.hosts.package import run
+from tests.real.hosts.package import build
+from tests.real.hosts.package import obstacle as package_obstacle
 from tests.support.needs import demand
 
 Sites = Callable[..., Site]
@@ -49,7 +50,8 @@ def site_of() -> Iterator[Callable[[int], Site]]:
 @pytest.fixture(scope="session")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Debian's package, made by the script of the README."""
-    return Path(run("scripts/package", tmp_path_factory.mktemp("dist")).splitlines()[-1])
+    demand(package_obstacle())
+    return build(tmp_path_factory.mktemp("dist"))
 
 
 @pytest.hookimpl(wrapper=True)

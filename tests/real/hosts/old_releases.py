@@ -6,6 +6,10 @@ from tests.real.hosts.tutorial import steps, type_in
 from tests.support.releases import LATEST
 
 INSTALLS_S = 300
+WITH_OLD_DEPENDENCIES = (
+    "bookworm python3-click python3-h11 python3-msgpack python3-prometheus-client python3-requests"
+)
+"""What `set_up_release` needs of the fixture `debian`. Up to 0.13.0, the package used Debian's Python."""
 
 
 def check_out_release(source, commit=LATEST):
@@ -18,5 +22,5 @@ def set_up_release(site, commit, source):
     check_out_release(source, commit)
     run(source / "scripts/package", site.shared / "old")
     for host in site.hosts:
-        host.do("apt-get install -y ./old/polity_*.deb", timeout_s=INSTALLS_S)
+        host.do("apt-get install -y --no-install-recommends serf ./old/polity_*.deb", timeout_s=INSTALLS_S)
     type_in(site, steps("README.md", "Set up a cluster"))

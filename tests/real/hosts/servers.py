@@ -1,7 +1,7 @@
 """Adopts, restarts, moves, crashes and removes each server of servers.md, by the line there.
 
 Prints a line for each server, and exits with 1 if any has failed. Needs root and mmdebstrap. The first run
-builds a Debian with all the packages. Delete that folder after a change of the table's packages.
+builds a Debian with all the packages. Delete that folder when the table or polity needs other packages.
 """
 
 import argparse
@@ -10,23 +10,19 @@ import re
 import shutil
 import socket
 import sys
+import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
 
-import cronsim
-
 from polity_cli.errors import PolityError
-from tests.real.hosts import recipe_pages
-from tests.real.hosts.machine import ROOT, SAMPLES, Host, Site, obstacle
-from tests.real.hosts.package import run
+from tests.real.hosts import package, recipe_pages
+from tests.real.hosts.machine import ROOT, Host, Site, obstacle
+from tests.real.hosts.package import DEPENDENCIES, run
 
 _WAIT_LIMIT_S = 300
-_BASE = (
-    "systemd-sysv,dbus,libpam-systemd,iproute2,procps,tzdata,"
-    "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,python3-requests"
-)
+_BASE = f"systemd-sysv,dbus,libpam-systemd,procps,serf,{DEPENDENCIES}"
 # These would work on the kernel, which the hosts share with this machine.
 _MASKED = (
     "systemd-sysctl systemd-modules-load systemd-binfmt systemd-pstore modprobe@ getty.target "
@@ -106,14 +102,9 @@ def configure(tree: Path) -> None:
 
 
 def install_checkout(tree: Path) -> None:
-    modules = "usr/lib/python3/dist-packages"
-    for source in (ROOT / "polity_cli", Path(cronsim.__file__).parent):
-        shutil.copytree(source, tree / modules / source.name, dirs_exist_ok=True)
-        run("chroot", tree, "/usr/bin/python3", "-m", "compileall", "-q", f"/{modules}/{source.name}")
-    for name in ("polity", "polity-hook"):
-        program = shutil.copy(Path(sys.executable).with_name(name), tree / "usr/bin")
-        run("sed", "-i", "1s,.*,#!/usr/bin/python3,", program)
-    shutil.copy(SAMPLES / "polity.service", tree / "usr/lib/systemd/system")
+    with tempfile.TemporaryDirectory(dir=tree / "tmp") as folder:
+        built = package.build(Path(folder))
+        run("chroot", tree, "dpkg", "--install", f"/{built.relative_to(tree)}")
 
 
 def do(host: Host, script: str) -> str:
@@ -233,7 +224,7 @@ def main() -> None:
     given = parser.parse_args()
     if unknown := set(given.names) - servers.keys():
         parser.error(f"the table has no {', '.join(unknown)}; --help lists the servers")
-    if reason := obstacle():
+    if reason := obstacle() or package.obstacle():
         sys.exit(f"not here: {reason}")
     tree = given.tree.resolve()
     if not tree.exists():

@@ -9,6 +9,7 @@ from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import on_all, wait_for
 from tests.real.hosts.machine import Host, Site
+from tests.real.hosts.package import BUNDLE, PYTHON
 from tests.real.hosts.page import recipe
 from tests.real.hosts.tutorial import follow_tutorial, steps, type_in
 
@@ -77,6 +78,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
         list(pool.map(lambda host, way: host.do(way, timeout_s=_INSTALLS_S), debian.hosts, ways))
     for host in debian.hosts:
         assert host.run("systemctl is-active serf polity").stdout == "inactive\ninactive\n"
+        assert host.run("command -v python3").returncode
     check_serfs_own_error(db1)
     type_in(debian, steps("README.md", "Set up a cluster"))
     # The tutorial repeats the commands of the README, and its `init` then finds a bootstrapped polity.
@@ -85,8 +87,11 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     follow_tutorial(debian)
     type_in(debian, steps("docs/guides/elections.md", "From a shell"))
     on_all(debian, "polity doctor")
-    db3.do("polity run backup --slot '0 3 * * *' -- true")  # with the bundled cronsim
-    assert "see `polity --help`" in db3.run("polity bogus").stderr  # with Debian's click
+    db3.do("polity run backup --slot '0 3 * * *' -- true")
+    # Debian's libraries have every symbol that the extension modules need.
+    db3.do(f"LD_BIND_NOW=1 LD_PRELOAD=$(find /{BUNDLE} -name '*.so' | tr '\\n' :) {PYTHON} -V 2>/tmp/errors")
+    assert db3.read("/tmp/errors") == ""
+    assert "see `polity --help`" in db3.run("polity bogus").stderr
     logged = db1.do("journalctl --unit polity --priority info..info --output cat")
     assert re.search(r"^[\dT:-]+ polity agent: voting as db1 ", logged, re.MULTILINE), logged
     check_units(db1)
@@ -98,7 +103,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
     db2.do("dpkg --install polity_*.deb")
     assert db2.property("polity", "MainPID") not in (old, "0")
     check = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:7380/health').status)"
-    wait_for(lambda: db2.run(f'python3 -c "{check}"').stdout == "200\n", 30, "an answer by Debian's h11")
+    wait_for(lambda: db2.run(f'{PYTHON} -c "{check}"').stdout == "200\n", 30, "the health check")
     db3.do("\n".join(line for _, line in next(recipe("Removing polity"))))
     left = db3.do("find /etc /usr /var -name '*polity*' -not -path '/var/lib/polity/*'").splitlines()
     assert left == ["/var/lib/polity"]

@@ -50,7 +50,7 @@ def test_a_clone_never_acts_as_its_original_and_one_command_makes_it_a_new_node(
     condition = (
         (ROOT / "scripts/packaging/serf.conf")
         .read_text()
-        .replace("/usr/bin/python3", "/opt/polity/bin/python")
+        .replace("/usr/lib/polity/bin/python", "/opt/polity/bin/python")
     )
     db3.install("/etc/systemd/system/serf.service.d/polity.conf", condition)
     db3.do("systemctl daemon-reload; systemctl kill -s KILL serf; systemctl restart serf")

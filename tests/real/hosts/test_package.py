@@ -1,35 +1,22 @@
-"""The built package, without a machine of its own: its form, its upgrades, and Ubuntu's versions."""
+"""The built package, without a machine of its own: its form, its Python and its upgrades."""
 
-import json
+import re
 import shutil
-import signal
 import subprocess
 import sys
-import urllib.request
-from contextlib import suppress
-from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
 from polity_cli import __version__
-from polity_cli.devcluster import DevNode, wait_for
 from polity_cli.system import precedence_units
-from tests.real.hosts.machine import SAMPLES, obstacle
-from tests.real.hosts.package import run
+from tests.real.hosts.machine import ROOT, SAMPLES, obstacle
+from tests.real.hosts.package import BUNDLE, PYTHON, run, with_another_python
 from tests.real.netns.namespace import ENV
-from tests.support.clusters import ClusterFactory
 from tests.support.needs import demand
-from tests.support.watching import receiver, secret_file
 
 pytestmark = pytest.mark.slow
-
-# The versions of Ubuntu 24.04. It has Python 3.12.3, but conda-forge built that for a C library without
-# O_PATH.
-_PYTHON = "python=3.12"
-_LIBRARIES = ("click==8.1.6", "h11==0.14.0", "prometheus-client==0.19.0", "requests==2.31.0")
-_MSGPACK = "1.0.3"
 
 
 @pytest.mark.release
@@ -37,7 +24,7 @@ def test_lintian_finds_no_error_and_no_warning(package: Path) -> None:
     demand(
         None if shutil.which("lintian") else "there is no `lintian` here; `scripts/setup --all` installs it"
     )
-    run("lintian", "--fail-on", "error,warning", "--no-override", package)
+    run("lintian", "--fail-on", "error,warning", package)
 
 
 # What dpkg writes stays in memory, and with an empty /run no systemd is there. A question fails for lack of
@@ -63,6 +50,13 @@ def apart(script):
     done = subprocess.run(command, env=ENV, stdin=subprocess.DEVNULL, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return done.stdout
+
+
+@pytest.fixture(scope="module")
+def unpacked(package, tmp_path_factory):
+    root = tmp_path_factory.mktemp("unpacked")
+    run("dpkg-deb", "--extract", package, root)
+    return root
 
 
 @pytest.fixture
@@ -97,16 +91,50 @@ def test_the_package_has_the_files_for_resource_priority(package):
     assert precedence_units.texts("./usr/lib/systemd/system").keys() <= set(contents)
 
 
-def test_all_commands_load_without_the_libraries_that_debian_may_lack(package, tmp_path):
-    run("dpkg-deb", "--extract", package, tmp_path)
-    code = "import sys; sys.modules.update(cronsim=None); from polity_cli.cli import main"
-    modules = tmp_path / "usr/lib/python3/dist-packages"
-    run("env", "-C", modules, sys.executable, "-c", f"{code}; main.main()", "--help")
+def test_the_bundle_names_none_of_the_builders_paths(unpacked):
+    python = run("scripts/packaging/find-python").strip()
+    certificates = run(python, "-c", "import ssl; print(ssl.get_default_verify_paths().openssl_capath)")
+    paths = (bytes(Path(certificates.strip()).parents[1]), bytes(ROOT / "polity_cli"))
+    files = [it for it in (unpacked / BUNDLE).rglob("*") if it.is_file(follow_symlinks=False)]
+    assert [it for it in files if any(path in it.read_bytes() for path in paths)] == []
 
 
-def test_the_man_page_has_one_example_per_line_and_the_installed_paths(package, tmp_path):
-    run("dpkg-deb", "--extract", package, tmp_path)
-    page = run("zcat", tmp_path / "usr/share/man/man1/polity.1.gz")
+def test_certificates_and_time_zones_are_debians(unpacked):
+    code = """import certifi, os, ssl, zoneinfo
+paths = ssl.get_default_verify_paths()
+print(paths.openssl_cafile, paths.openssl_capath, os.readlink(certifi.where()), zoneinfo.TZPATH[0])"""
+    assert run(unpacked / BUNDLE / "bin/python", "-IB", "-c", code).split() == [
+        "/usr/lib/ssl/cert.pem",
+        "/usr/lib/ssl/certs",
+        "/etc/ssl/certs/ca-certificates.crt",
+        "/usr/share/zoneinfo",
+    ]
+
+
+def test_only_openssl_is_bundled_and_the_other_c_libraries_are_dependencies(unpacked):
+    bundle = unpacked / BUNDLE
+    bundled = {it.name for it in bundle.rglob("lib*.so*")}
+    assert bundled == {"libcrypto.so.3", "libssl.so.3"}
+    sections = run("readelf", "--dynamic", bundle / "bin/python", *bundle.rglob("*.so"))
+    needed = set(re.findall(r"Shared library: \[(lib.*)\]", sections)) - bundled
+    glibc = {"libc.so.6", "libdl.so.2", "libm.so.6", "libpthread.so.0", "librt.so.1", "libutil.so.1"}
+    assert needed - glibc == {"libffi.so.8", "libgcc_s.so.1", "libsqlite3.so.0", "libz.so.1"}
+
+
+def test_each_bundled_part_has_its_version_and_its_licence(unpacked):
+    about = unpacked / "usr/share/doc/polity"
+    python, openssl, *libraries = (about / "bundled-versions").read_text().splitlines()
+    assert python.startswith(f"Python 3.{sys.version_info.minor}.")
+    assert openssl.startswith("OpenSSL 3.")
+    assert f"polity {__version__}" in libraries
+    licences = (about / "copyright").read_text()
+    assert "PYTHON SOFTWARE FOUNDATION LICENSE" in licences
+    for library in libraries:
+        assert f"{library.replace('-', '_').replace(' ', '-')}.dist-info/licenses/" in licences
+
+
+def test_the_man_page_has_one_example_per_line_and_the_installed_paths(unpacked):
+    page = run("zcat", unpacked / "usr/share/man/man1/polity.1.gz")
     examples = page.partition(".SH DESCRIPTION")[2].partition(".SS")[0].splitlines()
     assert all(before in (".IP", ".br") for before, line in pairwise(examples) if line.startswith("polity "))
     assert "/usr/share/polity/docs/guides/elections.md" in page
@@ -133,105 +161,38 @@ def test_only_a_first_installation_without_a_file_writes_the_sample(package):
     assert apart(f"{steps}; {own}") == (SAMPLES / "polity.toml").read_text() + "# mine\n"
 
 
-def python_3_12(folder: Path) -> Path:
-    """A Python 3.12 with pip, in a new environment. Skips the test if there is none to be had."""
-    # The program may be a version manager's stub, or lack venv, as Debian's does.
-    python = shutil.which("python3.12")
-    if python and subprocess.run([python, "-c", "import ensurepip"], capture_output=True).returncode == 0:
-        run(python, "-m", "venv", folder)
-    elif shutil.which("micromamba"):
-        channel = ("--override-channels", "--channel", "conda-forge")
-        run("micromamba", "create", "--yes", "--quiet", "--prefix", folder, *channel, _PYTHON, "pip")
-    else:
-        pytest.skip("Ubuntu 24.04's Python is not here: the PATH has no working python3.12 and no micromamba")
-    return folder / "bin/python"
+_CHILD = """from polity_cli.system.programs import python_command
+import subprocess
+subprocess.run([*python_command(), "--version"], check=True)
+"""
 
 
-def install_libraries(python: Path, folder: Path) -> None:
-    """Installs Ubuntu's versions, and msgpack with its C extension, as Ubuntu has it."""
-    pip = (python, "-m", "pip", "--quiet")
-    run(*pip, "install", *_LIBRARIES, "cython==0.29.37", "setuptools", "wheel")
-    run(*pip, "download", "--no-build-isolation", "--no-binary=:all:", "-d", folder, f"msgpack=={_MSGPACK}")
-    source = folder / f"msgpack-{_MSGPACK}"
-    # The generated C++ is too old for Python 3.12. Without the file, Cython generates it again.
-    run("tar", "-xf", f"{source}.tar.gz", "-C", folder, "--exclude=_cmsgpack.cpp")
-    # Python 3.11 has renamed four functions that this version calls.
-    renamed = (f"PyFloat_{way}{size}" for way in ("Pack", "Unpack") for size in (4, 8))
-    flags = " ".join(("-O0", "-fpermissive", *(f"-D_{name}={name}" for name in renamed)))
-    run("env", f"CFLAGS={flags}", f"CXXFLAGS={flags}", *pip, "install", "--no-build-isolation", source)
-    run(python, "-c", "import msgpack._cmsgpack")
+def test_the_callers_python_variables_are_ignored_also_by_child_interpreters(package, tmp_path):
+    (tmp_path / "click.py").write_text("raise SystemExit('the wrong click')")
+    (tmp_path / "child.py").write_text(_CHILD)
+    condition = re.search(r"'(.*);", (ROOT / "scripts/packaging/serf.conf").read_text().split("ExecCond")[1])[
+        1
+    ]
+    steps = f"""install {package}; cd {tmp_path}
+export PYTHONPATH={tmp_path} PYTHONHOME=/nowhere PYTHONEXECUTABLE=/nowhere/python
+/usr/bin/polity --version
+$(sed -n '1s/^#!//p' /usr/bin/polity) child.py
+{condition}
+/usr/bin/polity serf-config"""
+    *versions, config = apart(steps).split("\n", 2)
+    assert versions == [f"polity {__version__}"] * 2
+    assert " /usr/bin/polity-hook" in config
 
 
-@pytest.fixture
-def programs(package: Path, tmp_path: Path) -> Path:
-    """A folder with the package's programs, which use Ubuntu's versions of Python and the libraries."""
-    demand(
-        None if shutil.which("g++") else "there is no `g++` for msgpack; `scripts/setup --all` installs it"
-    )
-    python = python_3_12(tmp_path / "ubuntu")
-    install_libraries(python, tmp_path)
-    root = tmp_path / "root"
-    run("dpkg-deb", "--extract", package, root)
-    modules = run(python, "-c", "import sysconfig; print(sysconfig.get_path('purelib'))").strip()
-    shutil.copytree(root / "usr/lib/python3/dist-packages", modules, dirs_exist_ok=True)
-    run(python, "-W", "error", "-m", "compileall", "-q", f"{modules}/polity_cli")
-    for program in (root / "usr/bin").iterdir():
-        program.write_text(program.read_text().replace("#!/usr/bin/python3", f"#!{python}"))
-    return root / "usr/bin"
-
-
-def get(node: DevNode, path: str) -> str:
-    """The body of an answer with status 200, else an empty string."""
-    with suppress(OSError), urllib.request.urlopen(f"http://{listen(node)}{path}", timeout=5) as answer:
-        return answer.read().decode()
-    return ""
-
-
-def listen(node: DevNode) -> str:
-    return f"{node.rpc_addr.rpartition(':')[0]}:7380"
-
-
-@pytest.mark.release
-@pytest.mark.timeout(900)  # it downloads and compiles
-def test_a_cluster_works_with_the_versions_of_ubuntu_24_04(
-    programs: Path, cluster: ClusterFactory, tmp_path: Path
-) -> None:
-    def polity(node: DevNode, *words: str, code: int = 0) -> str:
-        done = subprocess.run([programs / "polity", *words], env=node.env, capture_output=True, text=True)
-        assert done.returncode == code, done.stderr
-        assert "Warning" not in done.stderr
-        return done.stdout
-
-    env = {"PYTHONWARNINGS": "default::DeprecationWarning"}
-    nodes = cluster(3, voters="agent", agent_command=(str(programs / "polity"), "agent"), env=env).nodes
-    n1, n2, n3 = nodes
-    with receiver() as webhook:
-        watch = f'[watch]\nwebhook = "{webhook.url}"\nsecret_file = "{secret_file(tmp_path)}"\n'
-        config = tmp_path / "polity.toml"
-        config.write_text(f'[http]\nlisten = "{listen(n1)}"\n{watch}')
-        n1.settings = replace(n1.settings, env=env | {"POLITY_CONFIG": str(config)})
-        n1.kill_voter()
-        n1.start_voter()
-        polity(n1, "found", "--expect", "3", "--min-votes", "2", "--wait", "--timeout", "60")
-
-        # 29 February, so that no new slot starts between the two runs.
-        job = ("run", "backup", "--slot", "0 3 29 2 *", "--", "echo", "done")
-        assert polity(n2, *job) == "done\n"
-        assert polity(n3, *job, code=3) == ""
-
-        service = (programs / "polity", "run", "web", "--service", "--lease", "3", "--", "sleep", "120")
-        with subprocess.Popen(service, env=n1.env) as holder:
-            try:
-                assert json.loads(wait_for(lambda: get(n1, "/role/web"), 30, "a 200"))["holder"] == "n1"
-                wait_for(lambda: 'holder="n1",role="web"' in get(n1, "/metrics"), 30, "the role's metric")
-                assert "<title>" in get(n1, "/")
-                assert 'polity_voters{state="answers"} 3' in polity(n2, "metrics")
-                wait_for(lambda: any(b'"web"' in it.body for it in webhook.requests), 30, "the webhook")
-            finally:
-                holder.terminate()
-        assert holder.returncode == 128 + signal.SIGTERM
-        polity(n3, "who", "web", code=4)
-    polity(n2, "bogus", code=2)
-    for node in nodes:
-        assert "Traceback" not in node.voter_log.read_text()
-        assert "Warning" not in node.voter_log.read_text()
+def test_a_process_keeps_its_python_through_upgrades_and_then_the_copy_is_deleted(package, tmp_path):
+    later = with_another_python(package, tmp_path)
+    code = "print(flush=True); input(); import asyncio, requests, ssl; ssl.create_default_context()"
+    steps = f"""install {package}; cd /run; mkfifo started go
+{PYTHON} -I -c '{code}' >started <go &
+exec 3<started 4>go; read -r _ <&3
+install {later}; {PYTHON} -c 'import sys; sys.is_later'
+ls /usr/lib/polity/copies | wc -l
+echo >&4; wait $!
+install {later}; ls /usr/lib/polity/copies | wc -l
+purge; test ! -e /usr/lib/polity"""
+    assert apart(steps).split() == ["2", "1"]

@@ -8,13 +8,13 @@ from polity_cli import __version__
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import on_all, wait_for
-from tests.real.hosts.old_releases import INSTALLS_S, set_up_release
+from tests.real.hosts.old_releases import INSTALLS_S, WITH_OLD_DEPENDENCIES, set_up_release
 from tests.real.hosts.services import SLEEPS, active, answer, install, running, wait_until_standing_by
 
 pytestmark = [
     pytest.mark.release,
     pytest.mark.timeout(1800),  # each test builds a Debian system and two packages
-    pytest.mark.parametrize("debian", ["bookworm"], indirect=True),
+    pytest.mark.parametrize("debian", [WITH_OLD_DEPENDENCIES], ids=["bookworm"], indirect=True),
 ]
 REPORT = '#!/bin/sh\necho "$GREETING" >>/run/shared/reports\n'
 

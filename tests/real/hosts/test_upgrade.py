@@ -11,7 +11,8 @@ from tests.real.hosts import fake_watchdog
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import set_up, wait_for
-from tests.real.hosts.old_releases import INSTALLS_S, set_up_release
+from tests.real.hosts.old_releases import INSTALLS_S, WITH_OLD_DEPENDENCIES, set_up_release
+from tests.real.hosts.package import with_another_python
 from tests.real.hosts.services import install, pid, running, wait_until_standing_by
 from tests.real.hosts.sources import offer_sources, upgrade_step
 from tests.support.needs import demand
@@ -29,11 +30,13 @@ WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
 
-@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
-def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian, tmp_path):
+@pytest.mark.parametrize("debian", [WITH_OLD_DEPENDENCIES], ids=["bookworm"], indirect=True)
+def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian, package, tmp_path):
     set_up_release(debian, LATEST, tmp_path / "old")
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
-    check_upgrade(debian, "/usr/bin/python3", upgrade)
+    check_upgrade(debian, upgrade)
+    check_reboot(debian)
+    check_later_python(debian, with_another_python(package, tmp_path))
 
 
 def test_a_service_a_job_and_a_lock_keep_running_with_pipx(site_of):
@@ -45,7 +48,7 @@ def test_a_service_a_job_and_a_lock_keep_running_with_pipx(site_of):
     set_up(site)
     step = upgrade_step("With pipx", r"\$ ")[0].replace("polity agent --install", "polity upgrade")
     upgrade = f"{PIPX}; cd /run/shared/new; {step} && polity voters --ready --wait"
-    check_upgrade(site, "/opt/pipx/venvs/polity/bin/python", upgrade)
+    check_upgrade(site, upgrade)
 
 
 @pytest.mark.parametrize("python", ["oldest", "current"])
@@ -57,9 +60,7 @@ def test_a_service_a_job_and_a_lock_keep_running_with_pip(site_of, python):
         host.do(f"cd /run/shared/old; {first.replace('python3.15', old_python)}", timeout_s=INSTALLS_S)
     set_up(site)
     (step,) = upgrade_step("With pip", "# ")
-    check_upgrade(
-        site, "/opt/polity/bin/python", f"cd /run/shared/new; {step} && polity voters --ready --wait"
-    )
+    check_upgrade(site, f"cd /run/shared/new; {step} && polity voters --ready --wait")
 
 
 def wait_until_fed(host):
@@ -67,14 +68,14 @@ def wait_until_fed(host):
     wait_for(lambda: host.read(fake_watchdog.FED) not in ("", None, before), 30, "the watchdog to be fed")
 
 
-def check_upgrade(site, python, upgrade):
+def check_upgrade(site, upgrade):
     """Start work with the installed release, and run the shell command `upgrade` on one host at a time."""
     db1, db2, db3 = site.hosts
     assert db1.do("polity --version") != f"polity {__version__}\n"
     (site.shared / "server.py").write_text(SERVER)
     install(site, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
     for host in (db1, db2):
-        fake_watchdog.install_without_tests(host, python)
+        fake_watchdog.install_without_tests(host)
         host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
     for host in site.hosts:
         host.install("/usr/local/bin/work", f"#!/bin/sh\n{WORK}\n", mode=0o755)
@@ -114,6 +115,7 @@ def check_upgrade(site, python, upgrade):
         assert "service own-watchdog" in db1.do("systemctl cat polity-watchdog")
         assert pid(db1, "polity-watchdog") == armed_owner
         assert pid(db2, "polity-watchdog") != idle_owner
+        assert db2.property("polity-watchdog", "NRestarts") == "1"
 
         wait_until_standing_by(db2, "web")
         db3.do("polity transfer web --to db2")
@@ -125,3 +127,43 @@ def check_upgrade(site, python, upgrade):
 
     db1.do(f"{JOB}; {LOCK}")
     assert started() == ["batch db1", "batch db2", "migration db1", "migration db3"]
+
+
+def check_reboot(site):
+    """db1, whose watchdog was armed during the upgrade, boots and takes the service back."""
+    db1, _, db3 = site.hosts
+    assert "ExecStart=/usr/bin/polity service" in db1.read("/etc/systemd/system/polity-watchdog.service")
+    db1.run("reboot")
+    db1.wait_until_gone()
+    site.pull_plug(db1)
+    site.plug_in(db1)
+    db3.do("polity voters --ready --wait --timeout 120", timeout_s=150)
+    wait_until_standing_by(db1, "web")
+    db3.do("polity transfer web --to db1")
+    wait_until_fed(db1)
+    assert db1.property("polity-watchdog", "NRestarts") == "0"
+    assert "Error" not in db1.do("journalctl --boot --unit serf --grep polity_cli || true")
+    wait_for(lambda: not db3.run("polity status --strict").returncode, 60, "a status without warnings")
+
+
+def check_later_python(site, later):
+    """A lock and those that wait for it outlive a package with another Python."""
+    db1, _, db3 = site.hosts
+    shutil.copy(later, site.shared)
+    (done := site.shared / "done").unlink()
+    (starts := site.shared / "starts").write_text("")
+    server = pid(db1, "web")
+    with ExitStack() as stack:
+        locks = [stack.enter_context(db3.start(LOCK.split()))]
+        stack.callback(done.touch)
+        wait_for(starts.read_text, 60, "the lock")
+        waiter = LOCK.replace(" -- ", " --wait-for 900 -- ").split()
+        locks += [stack.enter_context(host.start(waiter)) for host in site.hosts]
+        stack.callback(done.touch)
+        for host in site.hosts:
+            host.do("dpkg --install later.deb; polity voters --ready --wait", timeout_s=INSTALLS_S)
+        assert [it.poll() for it in locks] == [None] * 4
+        done.touch()
+        assert [it.wait(120) for it in locks] == [0] * 4, [it.stdout.read() for it in locks]
+    assert len(starts.read_text().splitlines()) == 4
+    assert pid(db1, "web") == server

@@ -3,11 +3,11 @@
 import shutil
 from pathlib import Path
 
-from tests.real.hosts.package import run
+from tests.real.hosts.package import DEPENDENCIES, run
 
 PACKAGES = (
     "linux-image-amd64,tiny-initramfs,systemd-sysv,udev,dbus,iproute2,procps,e2fsprogs,lvm2,"
-    "serf,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,python3-requests,"
+    f"serf,python3,{DEPENDENCIES},"
     "postgresql,podman,crun,docker.io,docker-compose,apparmor,busybox-static,"
     "open-iscsi,multipath-tools,sg3-utils,cryptsetup-bin,fdisk,mdadm,drbd-utils,nfs-kernel-server,"
     "targetcli-fb"

@@ -4,7 +4,7 @@ import shutil
 from pathlib import Path
 
 from tests.real.hosts.machine import ROOT
-from tests.real.hosts.package import run
+from tests.real.hosts.package import BUNDLE, run
 
 
 def build(folder: Path) -> Path:
@@ -17,13 +17,12 @@ def with_current_code(built: Path, folder: Path) -> Path:
     root = folder / "package"
     if not root.exists():
         run("dpkg-deb", "--raw-extract", built, root)
-    code = root / "usr/lib/python3/dist-packages/polity_cli"
+    bundle = root / BUNDLE
+    (code,) = bundle.glob("lib/python3.*/site-packages/polity_cli")
     no_bytecode = shutil.ignore_patterns("__pycache__")
     shutil.copytree(ROOT / "polity_cli", code, ignore=no_bytecode, dirs_exist_ok=True)
     shutil.copytree(ROOT / "docs/samples", root / "usr/share/polity/docs/samples", dirs_exist_ok=True)
-    users_of_cronsim = run("grep", "-rl", "^from cronsim", code).splitlines()
-    run("sed", "-i", "s/^from cronsim/from polity_cli.cronsim/", *users_of_cronsim)  # as scripts/package does
-    run("env", "-i", "/usr/bin/python3", "-m", "compileall", "-q", "-s", root, "-p", "/", code)
+    run(bundle / "bin/python", "-I", "-m", "compileall", "-q", "-s", root, "-p", "/", bundle / "lib")
     current = folder / "current.deb"
     run("dpkg-deb", "--root-owner-group", "-Znone", "--build", root, current)
     return current

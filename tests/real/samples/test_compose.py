@@ -19,7 +19,7 @@ from tests.real.hosts import docker_hosts
 from tests.real.hosts.debian import commands
 from tests.real.hosts.docker_hosts import PLUGIN
 from tests.real.hosts.machine import ROOT, SAMPLES
-from tests.real.hosts.package import run
+from tests.real.hosts.package import DEPENDENCIES, run
 from tests.real.machines import image
 from tests.real.machines.site import WAIT_LIMIT_S, Site, until
 from tests.real.netns.namespace import ENV, obstacle
@@ -28,10 +28,7 @@ from tests.support.needs import demand
 
 pytestmark = [pytest.mark.release, pytest.mark.alone, pytest.mark.timeout(3600)]
 IMAGE = ROOT / "build/machines"
-BASE_PACKAGES = (
-    "serf,iproute2,openssl,python3-click,python3-h11,python3-msgpack,python3-prometheus-client,"
-    "python3-requests"
-)
+BASE_PACKAGES = f"serf,{DEPENDENCIES}"
 OVERRIDE = b"""
 services:
   node:
