@@ -100,7 +100,7 @@ def test_the_package_is_installed_elects_and_is_removed(debian: Site) -> None:
 
     # An upgrade restarts a running agent, and a removal leaves the ledger.
     old = db2.property("polity", "MainPID")
-    db2.do("dpkg --install polity_*.deb")
+    db2.do("dpkg --install polity_*.deb", timeout_s=_INSTALLS_S)
     assert db2.property("polity", "MainPID") not in (old, "0")
     check = "import urllib.request as u; print(u.urlopen('http://127.0.0.1:7380/health').status)"
     wait_for(lambda: db2.run(f'{PYTHON} -c "{check}"').stdout == "200\n", 30, "the health check")
