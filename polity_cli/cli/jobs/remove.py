@@ -7,6 +7,7 @@ from polity_cli.cli.services.add import preview
 from polity_cli.errors import ElectionAborted
 from polity_cli.services.jobs import cron_entries, crontab, install, scheduler
 from polity_cli.services.jobs.job_file import JobFile
+from polity_cli.services.jobs.removal import check_not_running_from_cron, check_not_running_in_unit
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system.unit_files import FileChanges
 
@@ -20,6 +21,7 @@ def carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
 def _remove_entry(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
     file = JobFile.of(role)
     data = {"role": role, "files": [file.path], "retired": False}
+    check_not_running_from_cron(role)
     if dry_run:
         effect = f"would delete the job's entry from your crontab, and {file.output_folder}"
         return preview(data, FileChanges({}, [file.path]), [effect])
@@ -40,10 +42,9 @@ def _remove_units(invocation: Invocation, role: str, *, dry_run: bool) -> Answer
     if not changes.paths and units.removed_definition() is None:
         scheduler.check_not_of_other_user(role)
         return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
+    check_not_running_in_unit(role)
     if dry_run:
-        return preview(
-            data, changes, [f"would stop any run in progress on this node, and delete {units.output_folder}"]
-        )
+        return preview(data, changes, [f"would delete {units.output_folder}"])
 
     sentences = [f"{role} is removed from this node."]
     with install.changing(units):

@@ -16,6 +16,7 @@ from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.services.jobs.definition import options_in
+from polity_cli.services.jobs.removal import check_no_job_runs_with
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection, layout
 from polity_cli.services.units.resources import starters
@@ -35,7 +36,7 @@ _NO_CHANGES: dict[str, object] = {"files": [], "retired": False, "guarded": Fals
     short_help="Stop a service on this node, and stop managing it.",
     exits=(2, 3, 5, 7, 8, 130),
     meanings={
-        3: "the service is pinned",
+        3: "the service is pinned, or one of its jobs is running on this node",
         8: "you are not root, systemd is not running, or a resource cannot be stopped or kept running",
     },
     example="polity service remove nginx",
@@ -59,7 +60,7 @@ def remove(unit: str, keep_running: bool, force: bool, dry_run: bool, as_json: b
 
     UNIT is the role name or any resource of the service; the whole group is removed. Its units cannot start
     on this node until the other nodes have confirmed that none has the service, which needs a quorum. Repeat
-    the command to free them then.
+    the command to free them then. The command refuses while a --with job of the service is running here.
 
     If all other nodes confirm that they do not have the service, its role is also retired, as with `polity
     forget`.
@@ -94,6 +95,7 @@ def _remove_service(
     changes = uninstall.plan(target, keeps_running=keeps_running or force)
     data = {**service_add.facts_of(definition), **_NO_CHANGES, "files": changes.paths}
     state_of(target.service).check_unpinned()
+    check_no_job_runs_with(target.service, definition.role)
     if keeps_running:
         uninstall.check_can_unmanage(target)
         invocation.settings = Location(*map(options.get, Location._fields)).settings()

@@ -13,6 +13,7 @@ from polity_cli.roles.run.work import Ended
 from polity_cli.services.jobs import output, program
 from polity_cli.services.jobs.capture import Capture
 from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.running import showing_run
 from polity_cli.services.jobs.with_service import OwnService
 from polity_cli.system.log import logger
 
@@ -51,7 +52,7 @@ class CapturedCommand(SupervisedCommand):
 
     def run(self, held: Confirmed) -> Ended:
         save = partial(output.save, self._definition, self._state_dir, slot_name(held.spec.slot))
-        with self._capture.attempt(save):
+        with showing_run(self._definition.role), self._capture.attempt(save):
             if self._service is None:
                 return super().run(held)
             with self._service.stoppable():

@@ -77,7 +77,9 @@ def test_a_user_replaces_an_election_with_a_job_and_operates_it_without_root(sit
     assert "differently" not in ops(db3, "polity status")[1]
 
     for host in site.hosts:
-        host.do(as_ops("polity job remove poller"))
+        host.do(
+            as_ops("polity job remove poller || { sleep 5; polity job remove poller; }")
+        )  # it may be running
     assert "poller" not in db1.do(as_ops("crontab -l; polity job list"))
     assert set(re.findall(r"Subject: Cron <.+> .* (\S+)", mail.read_text())) == {"failing"}, mail.read_text()
     assert "remain on this node: failing, slow, yearly" in db1.do(as_ops("polity agent --uninstall"))
