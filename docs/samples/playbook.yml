@@ -186,7 +186,7 @@
 
     - name: Find running services
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add', '--json', '--dry-run'] + item }}"
+        argv: "{{ ['polity', 'service', 'add', '--replace', '--json', '--dry-run'] + item }}"
       loop: "{{ polity_services | default([], true) }}"
       check_mode: false
       register: plans
@@ -213,7 +213,7 @@
     # polity refuses to start a second copy on another host, and only the holder can test a new health check.
     - name: Add each service where it is running
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add'] + options + item }}"
+        argv: "{{ ['polity', 'service', 'add', '--replace'] + options + item }}"
       loop: "{{ polity_services | default([], true) }}"
       loop_control: { index_var: number }
       vars: *plans
@@ -226,7 +226,7 @@
 
     - name: Add the services
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add'] + options + item }}"
+        argv: "{{ ['polity', 'service', 'add', '--replace'] + options + item }}"
       loop: "{{ polity_services | default([], true) }}"
       loop_control: { index_var: number }
       vars: *plans
@@ -239,14 +239,14 @@
     # A new host is refused until one of the others has the same definition.
     - name: Retry the refused services
       ansible.builtin.command:
-        argv: "{{ ['polity', 'service', 'add'] + options + item.item }}"
+        argv: "{{ ['polity', 'service', 'add', '--replace'] + options + item.item }}"
       loop: "{{ service.results | default([]) | selectattr('rc', 'defined') | selectattr('rc') }}"
       loop_control: { label: "{{ item.item }}" }
       check_mode: false
 
     - name: Add the jobs
       ansible.builtin.command:
-        argv: "{{ ['polity', 'job', 'add'] + options + item }}"
+        argv: "{{ ['polity', 'job', 'add', '--replace'] + options + item }}"
       loop: "{{ polity_jobs | default([], true) }}"
       throttle: 1 # so that polity can compare the hosts' time zones
       check_mode: false
@@ -257,7 +257,7 @@
 
     - name: Retry the refused jobs
       ansible.builtin.command:
-        argv: "{{ ['polity', 'job', 'add'] + options + item.item }}"
+        argv: "{{ ['polity', 'job', 'add', '--replace'] + options + item.item }}"
       loop: "{{ job.results | default([]) | selectattr('rc') }}"
       check_mode: false
       register: retried

@@ -17,7 +17,7 @@ ABOVE_THE_TIERS = [
     ["doctor", "library"],
 ]
 WITHIN_TIERS = {
-    "services": [["jobs", "shutdown"], ["units", "maintenance"]],
+    "services": [["jobs", "shutdown"], ["units", "maintenance"], ["redefinition"]],
     "monitoring": [["http", "notify"], ["status", "reports"], ["view"]],
     "roles": [["run", "failover", "watch", "guard"]],
     "core": [

@@ -204,7 +204,7 @@ def test_the_generated_commands_include_every_option():
     with open(__file__, encoding="utf-8") as file:
         generators = file.read().partition("@pytest.fixture")[0]
     names = {name for command in (service_add, job_add) for param in command.params for name in param.opts}
-    not_stored = {"--json", "--dry-run", "--timeout", "--drop", "--verbose", "--env-file"}
+    not_stored = {"--json", "--dry-run", "--timeout", "--drop", "--replace", "--verbose", "--env-file"}
     assert [name for name in names - not_stored if name.startswith("--") and name not in generators] == []
 
 

@@ -6,19 +6,21 @@ from typing import NamedTuple
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
-from polity_cli.cli.services.add import preview, refuse_unless_dry_run
+from polity_cli.cli.services.add import describe_differences, preview, refuse_unless_dry_run
 from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.wire.report import WorkReport
 from polity_cli.errors import NoQuorum, NotFounded, SerfError
 from polity_cli.roles.run.slots.cron import current_datetime
 from polity_cli.services.jobs import admission, cron_entries, crontab, install, scheduler
+from polity_cli.services.jobs.comparison import stored_options
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
 from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.on_calendar import on_calendar
 from polity_cli.services.jobs.stored import stored_job
 from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.services.redefinition import differences
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import utc
 from polity_cli.system.programs import own_program
@@ -64,10 +66,13 @@ def _add(
     if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     times = rescheduling(old, job.schedule, now)
+    changed = [] if old is None else differences(stored_options(old), stored_options(job))
     install_job = _install_entry if job.in_crontab else _install_units
     installed = install_job(job._replace(since=times.since), dry_run=dry_run)
-    data = _job_data(job, now, installed) | {"change": times.effect}
-    lines = [_stored_command(job), *times.lines, *_next_times(job, now)]
+    data = _job_data(job, now, installed) | {"change": times.effect, "differences": changed}
+    lines = [_stored_command(job)]
+    lines += describe_differences(f"{'would change' if dry_run else 'changed'} {job.role}", changed)
+    lines += [*times.lines, *_next_times(job, now)]
     if installed.entry:
         lines += [
             f"this entry in your crontab {'would start' if dry_run else 'starts'} it:",

@@ -25,6 +25,8 @@ from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.cli.jobs import run as job_run
 from polity_cli.cli.jobs import supervise as job_supervise
 from polity_cli.cli.jobs.options import JobCommand, definition_of, env_of, for_crontab, run_of
+from polity_cli.cli.jobs.redefinition import check_nothing_omitted
+from polity_cli.cli.services.options import dry_run_option, replace_option
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
@@ -33,9 +35,6 @@ from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.output import KEPT_ATTEMPTS
 from polity_cli.services.jobs.upgrade import repair_jobs
 
-_dry_run_option = click.option(
-    "--dry-run", is_flag=True, help="Show what would change, without changing anything."
-)
 _EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
 
 
@@ -67,11 +66,18 @@ def job() -> None:
     QUERY_TIMEOUT_S,
     "How long to wait for the voters. The job is added even if they do not answer.",
 )
-@_dry_run_option
+@replace_option
+@dry_run_option
 @json_option
 @with_location
 def add(
-    env_file: str | None, timeout: float, dry_run: bool, as_json: bool, location: Location, **given: Any
+    env_file: str | None,
+    timeout: float,
+    replaces: bool,
+    dry_run: bool,
+    as_json: bool,
+    location: Location,
+    **given: Any,
 ) -> int:
     """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
@@ -79,8 +85,8 @@ def add(
     `polity agent`, and for root without systemd, it adds an entry to the user's crontab.
 
     polity prints the stored definition and the next three run times. To change a job, run `add` again with
-    all of its options. polity reports whether a new schedule causes an extra or a skipped run. A run in
-    progress is not affected.
+    all of its options; to drop one, add --replace. polity reports what changes, and whether a new schedule
+    causes an extra or a skipped run. A run in progress is not affected.
 
     Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell.
     A new job with a pipeline needs bash and pipefail, or --env SHELL=/bin/sh if only its last step matters:
@@ -106,6 +112,8 @@ def add(
                 definition = install.with_default_environment(definition)
             if given["cron_umask"] is None:
                 definition = install.with_default_umask(definition)
+            if not replaces:
+                check_nothing_omitted(definition, given["argv"])
             return invocation.report(job_add.carry_out(invocation, definition, dry_run=dry_run))
         except PolityError as error:
             if not as_json:
@@ -190,17 +198,20 @@ def run(role: str, as_json: bool) -> int:
 @job.command(
     cls=Command,
     short_help="Remove a job from this node.",
-    exits=(2, 8, 130),
-    meanings={8: "the job belongs to another user, or its timer or cron entry cannot be removed"},
+    exits=(2, 3, 8, 130),
+    meanings={
+        3: "the job's command is running on this node",
+        8: "the job belongs to another user, or its timer or cron entry cannot be removed",
+    },
     example="polity job remove backup",
 )
 @click.argument("role")
-@_dry_run_option
+@dry_run_option
 @json_option
 def remove(role: str, dry_run: bool, as_json: bool) -> int:
     """Remove a job from this node. This deletes its timer or cron entry, and its saved output.
 
-    With a timer, it also stops any run in progress.
+    The command refuses while the job's command is running on this node.
 
     If all other nodes confirm that they do not have the job, its role is also retired, as with `polity
     forget`.

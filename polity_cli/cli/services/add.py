@@ -20,7 +20,8 @@ from polity_cli.cli.common.options import (
     json_option,
     with_location,
 )
-from polity_cli.cli.services.options import dry_run_option, with_service_definition
+from polity_cli.cli.services.options import dry_run_option, replace_option, with_service_definition
+from polity_cli.cli.services.redefinition import checked_differences
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.environment import variable
@@ -91,6 +92,7 @@ _PATH_OPTIONS = ("rpc_auth_file", "state_dir", "config")
     help="Confirm that UNIT is no longer part of the service. polity stops it and no longer manages it. "
     "While another node lists it, it cannot start on this one. May be repeated.",
 )
+@replace_option
 @click.option(
     "--timeout",
     type=Seconds(),
@@ -108,6 +110,7 @@ def add(
     spec: RunSpec,
     definition: Definition,
     drop: tuple[str, ...],
+    replaces: bool,
     timeout: float,
     dry_run: bool,
     verbose: bool,
@@ -138,10 +141,11 @@ def add(
     for 5 seconds, or when this node is a standby. It is not an error if the service is still starting after
     --timeout. If the service fails while this command waits, the adopted units are left running unmanaged.
 
-    To change a service, run `add` again with all of its options. Health checks, timeouts, the lease and
-    virtual IPs change without a restart; use --dry-run to see whether a change needs one. Change --health-cmd
-    on the active node first, where polity tries it once and refuses the change if it fails. If a running
-    service fails after a change to its units, virtual IPs or fence, polity restores the previous definition.
+    To change a service, run `add` again with all of its options; to drop one, add --replace. Health checks,
+    timeouts, the lease and virtual IPs change without a restart; use --dry-run to see whether a change needs
+    one. Change --health-cmd on the active node first, where polity tries it once and refuses the change if it
+    fails. If a running service fails after a change to its units, virtual IPs or fence, polity restores the
+    previous definition.
 
     Failures appear in `polity log`, not in `systemctl --failed`. You need --health-cmd to detect a start that
     hangs, or the exit of a process that a Type=oneshot unit started (containers are detected). Never run
@@ -149,7 +153,9 @@ def add(
     """
     with open_invocation("service add", Options(timeout, as_json=as_json, location=location)) as invocation:
         dropped = [unit_named(name) for name in drop]
-        answer = _add_service(invocation, spec, definition, dropped, dry_run=dry_run, verbose=verbose)
+        answer = _add_service(
+            invocation, spec, definition, dropped, replaces=replaces, dry_run=dry_run, verbose=verbose
+        )
         return invocation.report(answer)
 
 
@@ -159,6 +165,7 @@ def _add_service(
     definition: Definition,
     dropped: Sequence[str],
     *,
+    replaces: bool,
     dry_run: bool,
     verbose: bool,
 ) -> Answer:
@@ -173,6 +180,7 @@ def _add_service(
         command = SupervisorCommand.for_add(
             own_program(), spec, definition, location_to_store(invocation.options.location)
         )
+        differences = checked_differences(service, command, replaces=replaces)
         is_new_default_role = has_default_role and not service.command()
         dangers = list(dangers_of(definition, states, command.options))
         _warn(definition, states, command.options)
@@ -213,12 +221,15 @@ def _add_service(
             "interrupts": plan.interrupts,
             "adopts": plan.way is ApplyMethod.ADOPT,
             "holds": plan.holds,
+            "differences": differences,
         }
         note = "\n".join(stop_times(service, definition, spec.bounds, states))
         if dry_run or session is None:
-            return preview(data, changes, _describe_effects(plan, service, definition, "would"))._replace(
-                note=note
-            )
+            effects = describe_differences(f"would change {spec.role}", differences)
+            effects += _describe_effects(plan, service, definition, "would")
+            return preview(data, changes, effects)._replace(note=note)
+        for line in describe_differences(f"changing {spec.role}", differences):
+            terminal.say(line)
         if plan.running or plan.cause:
             for effect in _describe_effects(plan, service, definition, "polity will"):
                 terminal.say(effect)
@@ -414,6 +425,11 @@ def _describe_effects(
             f"on the node that runs {definition.role}, this change needs a restart if {plan.cause} there too"
         )
     return lines
+
+
+def describe_differences(heading: str, differences: Sequence[str]) -> list[str]:
+    """Return the lines that list how a definition changes, or none if it does not."""
+    return [f"{heading} on this node:", *(f"  {line}" for line in differences)] if differences else []
 
 
 def facts_of(definition: Definition) -> dict[str, Any]:

@@ -32,6 +32,12 @@ _MAX_RESTARTS = 100
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, without changing anything."
 )
+replace_option = click.option(
+    "--replace",
+    "replaces",
+    is_flag=True,
+    help="Confirm that this command is the whole definition, so that the options which it omits are dropped.",
+)
 
 
 def with_service_definition(function: Function) -> Function:

@@ -28,7 +28,7 @@ def with_differences(facts: RoleFacts, problems: Sequence[Problem]) -> list[Prob
     texts += [problem.text for problem in problems if problem.kind == ProblemKind.DIFFERS]
     hint = f"use the same {facts.command} on all nodes"
     if facts.origin in (Origin.TIE, Origin.TIMER):
-        hint += ". `polity export` shows a node's current definition"
+        hint += ", with --replace to drop an option. `polity export` shows a node's current definition"
     others = [problem for problem in problems if problem.kind != ProblemKind.DIFFERS]
     return [*others, Problem(Level.WARNING, ProblemKind.DIFFERS, facts.role, "; ".join(texts), hint)]
 

@@ -1,4 +1,4 @@
-"""Normalizes the options that must match on all nodes of a job, so that they can be compared."""
+"""Normalizes a job's options, for a comparison with other nodes or with a new definition."""
 
 from collections import defaultdict
 from contextlib import suppress
@@ -7,6 +7,7 @@ from polity_cli.errors import BadInput
 from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, CommandSpec, RunSpec
 from polity_cli.services.jobs.definition import LOCATION, JobDefinition, option_args
 from polity_cli.services.jobs.program import account_of
+from polity_cli.services.redefinition import StoredOption, StoredOptions
 
 _NODE_SPECIFIC_OPTIONS = (*LOCATION, "since")
 _VERSION_OPTIONS = ("cron_environment", "cron_umask")
@@ -45,6 +46,28 @@ def shared_options(job: JobDefinition) -> dict[str, list[str]]:
         ):
             options[name].append(value)
     return {"command": list(job.argv), **options}
+
+
+def stored_options(job: JobDefinition) -> StoredOptions:
+    """Return the job in the form in which a repeated `add` is compared with it."""
+    values = {"--at": job.schedule.line, "--time-zone": job.schedule.zone}
+    values |= {"--with": job.with_service, "--chdir": job.chdir}
+    options = [StoredOption.of(name, value, effect=value) for name, value in values.items() if value]
+    options.append(StoredOption.of("--user", job.user, effect=_user_name(job.user)))
+    for arg in option_args({key: value for key, value in job.options.items() if key not in LOCATION}):
+        name, _, value = arg.partition("=")
+        options.append(StoredOption.of(name, value, effect=None if arg in _DEFAULTS else value))
+    flags = {"--cron-environment": job.has_cron_environment, "--cron-umask": job.has_cron_umask}
+    flags |= {"--private-output": job.is_private, "--catch-up": job.catches_up}
+    options += [StoredOption.of(name, effect=True) for name, is_set in flags.items() if is_set]
+
+    variables = {
+        ("--env", name): StoredOption.of("--env", name, effect=assignment)
+        for name, assignment in zip(job.env_names, job.env, strict=True)
+    }
+    words = job.argv if job.script is None else ("--shell", job.script)
+    command = StoredOption.of("the command", *words, effect=words)
+    return StoredOptions({option.name: option for option in options}, variables, command, job.location)
 
 
 def _user_name(user: str) -> str:

@@ -19,8 +19,10 @@ import shlex
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.spec import HealthCheck, RunSpec
+from polity_cli.services.redefinition import StoredOption, StoredOptions
 from polity_cli.services.units.definition import Definition, mount_unit_of
 from polity_cli.system.systemd import FOLDER
 from polity_cli.system.unit_files import args_of, read
@@ -51,16 +53,8 @@ _DEFAULTS = (
     f"--health-start-period={_DEFAULT_HEALTH_CHECK.start_period_s}",
 )
 """The default options, which `add` stores even if the user did not specify them."""
-_NODE_SPECIFIC_OPTIONS = (
-    "--interface",
-    "--local",
-    "--never-paused",
-    "--rpc-addr",
-    "--rpc-auth-file",
-    "--state-dir",
-    "--namespace",
-    "--config",
-)
+_LOCATION_OPTIONS = ("--rpc-addr", "--rpc-auth-file", "--state-dir", "--namespace", "--config")
+_NODE_SPECIFIC_OPTIONS = ("--interface", "--local", "--never-paused", *_LOCATION_OPTIONS)
 _SEPARATELY_REPORTED = ("--role", "--ip", "--fence", "--lease", "--max", "--prefer")
 
 
@@ -156,6 +150,29 @@ class SupervisorCommand(NamedTuple):
             if option not in _DEFAULTS and name not in (*_NODE_SPECIFIC_OPTIONS, *_SEPARATELY_REPORTED):
                 options.setdefault(name, []).append(value)
         return options
+
+    def stored_options(self) -> StoredOptions:
+        """Return the definition in the form in which a repeated `add` is compared with it."""
+        single, items, location = {}, {}, {}
+        for option in self.options:
+            name, equals, value = option.partition("=")
+            if option in _DEFAULTS:
+                continue
+            if name in _LOCATION_OPTIONS:
+                location[name.removeprefix("--").replace("-", "_")] = value
+            elif name == "--ip":
+                items[name, value.partition("/")[0]] = StoredOption.of(name, value, effect=value)
+            elif name == "--local":
+                unit = mount_unit_of(value) if value.startswith("/") else value.removesuffix(".service")
+                items[name, unit] = StoredOption.of(name, value, effect=unit)
+            elif not equals:
+                single[name] = StoredOption.of(name, effect=True)
+            else:
+                values = self.values(name.removeprefix("--"))
+                effect = None if option == f"--fence={Fence.NONE}" else values
+                single[name] = StoredOption.of(name, *values, effect=effect)
+        units = StoredOption.of("the units", *self.units, effect=self.units)
+        return StoredOptions(single, items, units, location)
 
     def definition(self, *, default_role: str) -> Definition:
         stop_timeout = self.value("stop-timeout")

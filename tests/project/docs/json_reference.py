@@ -675,6 +675,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "adopts", "yes/no", "whether unmanaged resources that were running here keep running under polity"
         ),
         Key("holds", "yes/no", "whether this node was already running the service as its holder"),
+        Key("differences", "[text]", "one line for each change to the definition"),
         Key(
             "has_changes", "yes/no", "whether the command writes a file, or starts or reloads the supervisor"
         ),
@@ -733,6 +734,7 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
             "line", "text", "the `polity job add` command, quoted for a shell, without the values of `--env`"
         ),
         Key("change", "none|extra_run|skipped_run?", "the effect of a changed schedule"),
+        Key("differences", "[text]", "one line for each change, without the values of `--env`"),
         Key("files", "[text]", "the files that change"),
         Key("has_changes", "yes/no", "whether the command writes a file, or enables or starts the timer"),
         Key("crontab", "text?", "the job's entry in your crontab, unless a systemd timer starts it"),

@@ -84,7 +84,8 @@ def test_a_broken_unit_or_address_does_not_stop_the_database(site, db1, name):
     assert "polity" not in db1.do("systemctl cat dies")
     assert db1.property("dies", "ActiveState") in ("failed", "inactive")
 
-    assert "rolled back: the check ended with 1" in error_of(db1, f"{add} --ip 10.0.0.91/24 --timeout 40")
+    other_address = f"{add} --ip 10.0.0.91/24 --replace --timeout 40"
+    assert "rolled back: the check ended with 1" in error_of(db1, other_address)
     db1.do("ip address | grep 10.0.0.90/ && ! ip address | grep 10.0.0.91/")
     assert state(db1, name) == before
     assert answer(db1, "status")["work"]["problems"] == []

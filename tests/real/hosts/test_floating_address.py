@@ -188,6 +188,8 @@ def test_the_address_leaves_a_server_that_hangs(site: Site, witness: Witness) ->
     with fault(site, witness) as holder:
         holder.do("systemctl kill --signal=STOP name")
     holder.do("systemctl kill --signal=CONT name")
+    for host in site.hosts:
+        host.do(f"{ADD} --replace")  # the other tests repeat the recipe's command without the check
     assert "unhealthy: the check ended with 1" in holder.do("polity log address")
 
 

@@ -279,6 +279,8 @@ def test_adding_a_mount_to_a_service_requires_its_role_name_and_a_pause(site, ad
     add("grown --role big --fence none --local var-data.mount")
     assert re.findall(r"--fence=(\w+)", line) == ["manual"]
     assert "use --role big" in db1.run(line.replace("--role=big", "")).stderr
+    assert "omits --local var-data.mount" in db1.run(line).stderr
+    line += " --replace"
     assert "must be paused for this change" in db1.run(line).stderr
     db1.do(f"polity pause big; {line}")
     assert not is_mounted(db1)

@@ -108,7 +108,8 @@ def test_only_the_first_add_on_a_node_must_match_another_node(site: Site) -> Non
     assert (other.returncode, "exists on db1, with another command" in other.stderr) == (2, True)
     assert "is added" in db2.do(refused["hint"].split("`")[1])
 
-    assert "is changed" in db2.do(f"{add} -- false")
+    assert "omits --time-zone Europe/Berlin, --retries 1" in db2.run(f"{add} -- false").stderr
+    assert "changed --time-zone from Europe/Berlin to UTC" in db2.do(f"{add} --replace -- false")
     assert db3.run(f"{add} -- true").returncode == 2, "the command of one node, and the times of another"
     db3.do(f"{add} -- false")
     on_all(site, "polity job remove nightly")
@@ -347,6 +348,7 @@ def test_a_manual_start_outlives_its_terminal_and_excludes_other_runs(site: Site
         last = answer(db2, "job logs", "long")["attempts"][-1]
         assert (last["run"]["fate"], last["state"], last["output"]) == (fate, "private", None)
     assert [answer(host, "job run", "long")["exit_code"] for host in (db1, db2)] == [3, 3]
+    db1.do(answer(db1, "job remove", "long")["hint"].split("`")[1])
     assert any("is retired" in said for said in on_all(site, "polity job remove long"))
     assert db1.property("polity-job-manual@long", "MainPID") == "0"
 

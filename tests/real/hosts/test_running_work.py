@@ -48,7 +48,11 @@ def test_a_process_survives_adoption_changes_reloads_and_removal(site):
 
     check = "--health-cmd 'touch /run/checked' --health-interval 0.2"
     line = f"service add shop cart --role shop --ip 10.0.0.121/24 --lease 6 {check}"
-    assert [answer(host, line)["outcome"] for host in (db1, db2)] == ["running", "standing_by"]
+    refusal = db1.run(f"polity {line}")
+    assert (refusal.returncode, "omits --ip 10.0.0.120/24" in refusal.stderr) == (2, True)
+    found = [answer(host, f"{line} --replace") for host in (db1, db2)]
+    assert [done["outcome"] for done in found] == ["running", "standing_by"]
+    assert "removed --ip 10.0.0.120/24" in found[0]["differences"]
     db1.do("ip address | grep -q 10.0.0.121; ! ip address | grep -q 10.0.0.120")
     wait_for(lambda: db1.run("test -e /run/checked").returncode == 0, 30, "the new check to run")
 
@@ -103,7 +107,13 @@ def test_a_restart_stays_on_the_node_and_a_pin_leaves_the_resources_to_the_opera
     assert answer(db3, "pin db --reason 'new switch'")["pins"] == [{"role": "db", "node": "db1"}]
     assert not db1.read(FED)
     wait_for_problem(site, "new switch")
-    for words in ("drain", "transfer db --to db2", "pause db", "service remove db", "service add db"):
+    for words in (
+        "drain",
+        "transfer db --to db2",
+        "pause db",
+        "service remove db",
+        "service add db --replace",
+    ):
         done = db1.run(f"polity {words}")
         assert (done.returncode, "is pinned" in done.stderr) == (3, True), done
     db1.do("touch /run/sick; systemctl stop db; systemctl start db")

@@ -207,7 +207,7 @@ def test_only_the_first_add_on_a_node_must_match_another_node(site):
     assert "standing by" in db2.do(hinted_command(said))
 
     changed = "polity service add var-data.mount store --ip 10.0.0.131/24 --fence manual"
-    db2.do(changed)
+    db2.do(f"{changed} --replace")
     db3.do(changed.replace("/24", ""))
     db1.do("polity service add var-data.mount store --ip 10.0.0.130/24 --fence manual")
     remove_everywhere(site, "store")

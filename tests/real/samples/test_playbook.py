@@ -226,6 +226,12 @@ def test_one_run_adopts_on_the_second_host_and_another_adds_a_host_and_changes_d
     for host in (db1, db2, db3):
         script = host.do("polity export")
         assert ("--fence=manual" in script, "0 4 * * *" in script) == (True, True)
+
+    work = {"polity_services": [["shop"]], "polity_jobs": [["sweep", "--at", "0 4 * * *", "true"]]}
+    db3.do("polity job add sweep --at '0 4 * * *' --retries 2 true")
+    play = Play(site, *options, **work)  # the inventory has the whole definitions
+    assert play.code == 0, play.said
+    assert not re.search("--fence|--retries|--replace", db3.do("polity export"))
     db3.do("polity resume shop")
 
 

@@ -11,6 +11,7 @@ from click.testing import CliRunner
 
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
+from polity_cli.cli.jobs import options as job_options
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.doctor import jobs as doctor
 from polity_cli.errors import SerfError
@@ -187,3 +188,20 @@ def test_doctor_reads_the_crontab(home, line, said):
     add()
     (home / "crontab").write_text(f"{line}\n")
     assert [said in finding.text for finding in doctor.check_jobs()] == [True]
+
+
+def test_a_repeated_add_drops_no_option_unasked(monkeypatch):
+    add("--env", "WORD=s3cret", "--retries", "2", "true")
+    refused = add(at="@hourly")
+    assert ("omits --env WORD, --retries 2" in refused["error"], "s3cret" in str(refused)) == (True, False)
+    changed = polity(*shlex.split(refused["hint"].split("`")[1])[1:])
+    assert changed["differences"] == ["changed --at from '0 3 * * *' to @hourly"]
+    assert stored_job("poller").env == ("WORD=s3cret",)
+    assert add("--replace", "true", at="@hourly")["differences"] == [
+        "removed --retries 2",
+        "removed --env WORD",
+    ]
+
+    monkeypatch.setattr(job_options, "zone_name", lambda: "Asia/Tokyo")
+    monkeypatch.setattr(schedule.Schedule, "has_local_zone", lambda *_: True)
+    assert add(at="@hourly")["outcome"] == "changed", "cron follows the machine to its new time zone"

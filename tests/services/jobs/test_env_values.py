@@ -77,7 +77,7 @@ def test_a_name_alone_keeps_the_value_and_other_values_get_another_file(node):
     assert first.path not in node.planned.written, "the loaded unit would get values that are not its own"
     assert first.path in node.planned.deleted
     assert node.polity(*ADD, "--dry-run", "--env=C", "true")[0] == 2
-    node.add(*ADD, "true")
+    node.add(*ADD, "--replace", "true")
     assert env_files.installed_paths("backup") == []
 
 

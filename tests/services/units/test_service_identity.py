@@ -31,7 +31,7 @@ def removal(node, name):
 
 
 def test_a_services_only_address_can_be_replaced_and_then_reused(node):
-    add(node, "--ip 192.0.2.1/24 --role front", "--ip 192.0.2.2/24 --role front")
+    add(node, "--ip 192.0.2.1/24 --role front", "--ip 192.0.2.2/24 --role front --replace")
     assert removal(node, "192.0.2.1")["outcome"] == "not_tied"
     add(node, "--ip 192.0.2.1/24 --role back")
     assert services() == {"192.0.2.1": ("front", "192.0.2.2/24"), "192.0.2.1-2": ("back", "192.0.2.1/24")}

@@ -110,7 +110,7 @@ def _failed_change(service: ManagedService) -> Iterator[ServiceProblem]:
     if change is None or not change.failure or os.path.exists(f"/proc/{change.add_pid}"):
         return
     result = "failed" if change.command == service.command() else "was rolled back"
-    hint = "run `polity service add` again, with a corrected definition or with the previous one"
+    hint = "run `polity service add --replace`, with a corrected definition or with the previous one"
     yield ServiceProblem(Effect.DOUBTFUL, f"the last change {result}: {change.failure}", hint)
 
 

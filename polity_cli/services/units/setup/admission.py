@@ -58,7 +58,7 @@ def check_definition(definition: Definition, lease_s: int, seats: int) -> None:
             "--fence disk needs a mount", hint="list the disk's mount unit too, or choose another fence"
         )
     if seats > 1 and (definition.addresses or (definition.mounts and definition.is_fenced)):
-        raise BadInput("--max would put an address or a disk on several nodes", hint="leave out --max")
+        raise BadInput("--max would put an address or a disk on several nodes", hint="use --max 1")
 
 
 class Admitted(NamedTuple):

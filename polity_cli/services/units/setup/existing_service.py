@@ -117,9 +117,10 @@ def mismatch_error(session: Session, service: ManagedService, command: Superviso
     if not theirs or own in theirs.values():
         return None
     node = max(works, key=lambda node: (works[node].may_be_active, works[node].is_running))
+    matching = _matching_command(command, definition, works[node], replaces=bool(service.command()))
     hint = (
-        f"run `{_matching_command(command, definition, works[node])}`; `polity export` on {node} shows its "
-        f"other options. To change the service, start on {node}"
+        f"run `{matching}`; `polity export` on {node} shows its other options. To change the service, start "
+        f"on {node}"
     )
     if not works[node].is_running:
         hint += f". If it was removed from all nodes, run `polity forget {shell_word(role)}`"
@@ -127,7 +128,9 @@ def mismatch_error(session: Session, service: ManagedService, command: Superviso
     return BadInput(f"{role} is set up as {differences}. This command has {own.text}", hint=hint)
 
 
-def _matching_command(command: SupervisorCommand, definition: Definition, work: WorkReport) -> str:
+def _matching_command(
+    command: SupervisorCommand, definition: Definition, work: WorkReport, *, replaces: bool
+) -> str:
     """Return the user's command with the resources and the fence of another node."""
     theirs = _SharedSettings.of(work)
     addresses = [member for member in work.members if "/" in member]
@@ -138,4 +141,6 @@ def _matching_command(command: SupervisorCommand, definition: Definition, work: 
     if theirs.fence != Fence.NONE or definition.fence is not None or any(map(is_mount, theirs.units)):
         options.append(f"--fence={theirs.fence}")
     options += [f"--ip={address}" for address in addresses]
+    if replaces:
+        options.append("--replace")
     return shlex.join(["polity", *command._replace(options=options, units=list(theirs.units)).add_args()])

@@ -123,6 +123,6 @@ def _reload(service: ManagedService, definition: Definition, plan: ServicePlan, 
 def _not_in_effect_error(why: str) -> Unfit:
     return Unfit(
         f"the new definition was saved, but may not be in effect: {why}",
-        hint="check `polity status`, and run `polity service add` again with the new or the previous "
+        hint="check `polity status`, and run `polity service add --replace` with the new or the previous "
         "definition",
     )

@@ -164,7 +164,7 @@ class OutcomeWatcher:
         if stored.rollback_error:
             raise self._error(
                 f"the change failed: {stored.failure}. It could not be rolled back: {stored.rollback_error}",
-                "run `polity service add` with a definition that works",
+                "run `polity service add --replace` with a definition that works",
             )
         raise Unfit(
             f"the change to {self._role} was rolled back: {stored.failure}. {self._state_after_rollback()}",

@@ -104,8 +104,28 @@ def service_add(view: View, node: str, role: str, line: Line, *options: str) -> 
     old = view.machines[node].services.get(role, Line())
     drops = [f"--drop={unit}" for unit in old.units if unit not in line.units]
     interval = ["--health-interval=2"] if line.values("--health-cmd") else []
-    words = [f"--role={role}", *sorted(line.options), *interval, *drops, *options, "--", *line.units]
+    replace = ["--replace"] if _drops_options(view, node, role, line) else []
+    words = [
+        f"--role={role}",
+        *sorted(line.options),
+        *interval,
+        *drops,
+        *replace,
+        *options,
+        "--",
+        *line.units,
+    ]
     return polity("service add", node, *words, role=role)
+
+
+def _drops_options(view: View, node: str, role: str, line: Line) -> bool:
+    """Whether the line lacks an option of the service that it changes, perhaps under another role."""
+    for name, old in view.machines[node].services.items():
+        if name == role or old.members & line.members:
+            lacks_option = any(not line.values(option.partition("=")[0]) for option in old.options)
+            if lacks_option or not set(old.values("--ip")) <= line.members:
+                return True
+    return False
 
 
 def supervisor_of(role: str) -> str:
