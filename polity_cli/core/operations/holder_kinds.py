@@ -10,7 +10,7 @@ from itertools import zip_longest
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ID_BYTES
-from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE, HistoryEntry
+from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE, LEASE_OVER, HistoryEntry
 from polity_cli.core.consensus.tenure import HolderKind, Tenure, kind_of_claim
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
@@ -18,6 +18,9 @@ from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.system.clock import Deadline
 lazy from polity_cli.core.operations.reports import read_reports
+
+_FAILOVER_REASONS = HOLDER_GONE, LEASE_OVER.partition("{holder}")[0]
+"""The starts of the reasons with which a node replaces a holder on its own initiative."""
 
 
 def may_expire(tenure: Tenure) -> bool:
@@ -40,12 +43,17 @@ def is_held_by_run(session: Session, seat: str, tenure: Tenure, deadline: Deadli
 
 def is_term_of_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether a run has this tenure, or has kept it."""
-    return may_be_held_by_run(tenure) or _has_had_lease(session, seat, [tenure.term], deadline)
+    return may_be_held_by_run(tenure) or has_run_command(session, seat, [tenure.term], deadline)
 
 
-def _has_had_lease(session: Session, seat: str, terms: Sequence[int], deadline: Deadline) -> bool:
+def has_run_command(session: Session, seat: str, terms: Sequence[int], deadline: Deadline) -> bool:
     """Return whether a run has had one of these terms. With --keep it leaves no mark, but a lease."""
     return any(lease.term in terms for lease in session.leases.latest(seat, deadline=deadline))
+
+
+def may_await_first_lease(session: Session, seat: str, held: Tenure, deadline: Deadline) -> bool:
+    """Return whether this may be a new run with --keep: only an earlier term of the seat has had a lease."""
+    return 0 < max(lease.term for lease in session.leases.latest(seat, deadline=deadline)) < held.term
 
 
 def is_rescued_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
@@ -68,7 +76,7 @@ def may_be_elected(tenure: Tenure) -> bool:
 def is_held_by_election(session: Session, role: str, seat: str, held: Tenure, deadline: Deadline) -> bool:
     """Return whether a seat of `role` is held through an election, and not for a run."""
     terms = [held.term, held.term - 2] if held.is_transferred else [held.term]  # a transfer skips a term
-    if not may_be_elected(held) or _has_had_lease(session, seat, terms, deadline):
+    if not may_be_elected(held) or has_run_command(session, seat, terms, deadline):
         return False
     return not belongs_to_runs(uses.read(session, role, deadline, trust_ledger=False), held)
 
@@ -96,6 +104,19 @@ def was_won_by_failover(session: Session, role: str, tenure: Tenure, deadline: D
         entry.term == tenure.term and entry.reason.startswith((ELECTED_BY_AGENT, HOLDER_GONE))
         for entry in log
     )
+
+
+def was_moved_on_request(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a transfer or a rebalance gave this tenure to its node, and not a run or a failover.
+
+    A requested move always has a reason, so a transfer whose reason was lost counts as a failover.
+    """
+    log = session.tenures(seat, current=tenure, limit=2, deadline=deadline) if tenure.is_transferred else []
+    if len(log) < 2:
+        return False
+    entry, previous = log[:2]
+    is_move = entry.is_transfer and previous.term == entry.term - 2 and previous.holder != entry.holder
+    return is_move and bool(entry.reason) and not entry.reason.startswith(_FAILOVER_REASONS)
 
 
 def was_transferred_from_run(log: Sequence[HistoryEntry]) -> bool | None:

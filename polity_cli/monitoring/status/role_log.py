@@ -6,7 +6,7 @@ from typing import NamedTuple
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, lacks_start
 from polity_cli.core.consensus.tenure import PAUSED, kind_of_claim
-from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of, is_requested_move
+from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of
 from polity_cli.roles.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline
 
@@ -72,7 +72,7 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
         return None
     if ending_of(reason).is_lost_lease:
         return LoggedMove.TAKE_OVER
-    if not kind_of_claim(entry.claim).expires or is_requested_move(entry, earlier):
+    if not kind_of_claim(entry.claim).expires or (previous and entry.reason):  # a request has a reason
         return LoggedMove.TRANSFER
     # A run transfers a role only to its own node, so this is a failover unless that node already held it.
     return LoggedMove.TAKE_OVER if previous else None

@@ -10,7 +10,7 @@ import signal
 from enum import Enum, Flag, auto
 from typing import NamedTuple
 
-from polity_cli.core.consensus.history import ENDED_WITH, HOLDER_GONE, LEASE_OVER, UNHEALTHY, HistoryEntry
+from polity_cli.core.consensus.history import ENDED_WITH, HOLDER_GONE, LEASE_OVER, UNHEALTHY
 from polity_cli.roles.run.holder import UNCONFIRMED
 
 TIMED_OUT_CODE = 124
@@ -231,17 +231,3 @@ def ending_of(reason: str) -> Ending:
             code = int(match[1]) if match.groups() else None
             return Ending(cause, code)
     return Ending(Cause.OTHER)
-
-
-def is_requested_move(entry: HistoryEntry, previous: HistoryEntry | None) -> bool:
-    """Return whether a leased tenure was given to its node by a transfer or a rebalance, and not by a run.
-
-    A run transfers a role only to start a new term on the holder, or in a failover. A requested move always
-    has a reason, so an entry whose reason was lost counts as a failover.
-    """
-    # A transfer increases the term by 2, because it skips the term of the vacancy.
-    if not entry.is_transfer or previous is None or previous.term != entry.term - 2:
-        return False
-    return (
-        previous.holder != entry.holder and bool(entry.reason) and not ending_of(entry.reason).is_lost_lease
-    )

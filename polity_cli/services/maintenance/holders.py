@@ -3,6 +3,7 @@
 from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.operations.holder_kinds import may_await_first_lease
 from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 from polity_cli.system.clock import Deadline
@@ -38,11 +39,9 @@ class KeptRoles:
     def may_run_command(self, session: Session, seat: str, held: Tenure) -> bool:
         """Return whether a command is running in this tenure, or may be about to. Raises PolityError."""
         # Read this first. Otherwise a lease that is recorded between the two reads would look finished.
-        leased_term = max(lease.term for lease in session.leases.latest(seat, deadline=operation_deadline()))
+        may_start = may_await_first_lease(session, seat, held, operation_deadline())
         key = seat, held.term
         if has_command(session, seat, held):
             self._deadlines.pop(key, None)  # it may be the previous holder's, for which the new one waits
             return True
-        if not 0 < leased_term < held.term:
-            return False
-        return self._deadlines.setdefault(key, Deadline(_FIRST_LEASE_S)).left_s() > 0
+        return may_start and self._deadlines.setdefault(key, Deadline(_FIRST_LEASE_S)).left_s() > 0

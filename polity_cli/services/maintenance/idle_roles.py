@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.operations.holder_kinds import has_run_command
 from polity_cli.errors import StillWorking
 from polity_cli.hints import Hint
 from polity_cli.services.maintenance.retry_loop import operation_deadline
@@ -22,9 +23,8 @@ def refuse_idle_roles(session: Session, node: str, roles: Iterable[str], subject
     for role in roles:
         tenure = session.tenure_of(role, deadline=operation_deadline())
         if tenure.holder == node:
-            leases = session.leases.latest(role, deadline=operation_deadline())
-            has_run_command = any(lease.term == tenure.term for lease in leases)
-            (locks if has_run_command else elected).append(role)
+            is_lock = has_run_command(session, role, [tenure.term], operation_deadline())
+            (locks if is_lock else elected).append(role)
     causes = []
     if elected:
         causes.append(f"holds elected roles, which do not move automatically: {', '.join(elected)}")

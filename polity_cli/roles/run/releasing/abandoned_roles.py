@@ -15,10 +15,11 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import SURVIVORS, Tenure
+from polity_cli.core.operations.holder_kinds import was_moved_on_request
 from polity_cli.core.wire.report import Halt
 from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, PolityError
-from polity_cli.roles.run.given_roles import was_given
 from polity_cli.roles.run.halts import WHY_ABANDONED
+from polity_cli.roles.run.handover import has_other_local_run
 from polity_cli.roles.run.held_role import check_released
 from polity_cli.roles.run.reasons import LEFT_HELD, SURVIVORS_REMAIN, ended_with
 from polity_cli.roles.run.releasing.survivors import kill_survivors
@@ -301,4 +302,8 @@ def _is_left_by_run(session: Session, record: RunRecord, current: Tenure, deadli
         is_kept_for_survivors = current.has_survivors and current.term == record.term + 2
         return is_kept_for_survivors or current.is_rescued_from(record.term)
     # The record may date from before a boot, and the role may have been moved here since.
-    return not was_given(session, record.role, current, deadline)
+    if current.is_pinned:  # the request for a disk pin
+        return False
+    was_moved = was_moved_on_request(session, record.role, current, deadline)
+    # A pinned service takes its role back with a transfer that looks the same, but it records a lease.
+    return not was_moved or has_other_local_run(session, record.role, current, deadline)

@@ -8,13 +8,13 @@ from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.places import RoleQueue, UnfitNote
 from polity_cli.core.consensus.tenure import Tenure, kind_of_claim
+from polity_cli.core.operations.holder_kinds import was_moved_on_request
 from polity_cli.core.operations.seats import seat_names
 from polity_cli.core.operations.waiters import has_local_queues, queue_of
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum, NotFounded, PolityError
 from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.frontend import Frontend
-from polity_cli.roles.run.given_roles import was_given
 from polity_cli.roles.run.handover import has_other_local_run
 from polity_cli.roles.run.reasons import DRAINED
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
@@ -144,6 +144,6 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         return None
     if not (needs_run or kind_of_claim(tenure.after[ID_BYTES:]).needs_process):
         return None
-    if tenure.kind.expires:  # Another run on this node may have won it, and still be waiting for its lease.
-        return tenure if was_given(session, seat, tenure, deadline) else None
+    if tenure.kind.expires and not was_moved_on_request(session, seat, tenure, deadline):
+        return None  # Another run on this node may have won it, and still be waiting for its lease.
     return None if has_other_local_run(session, seat, tenure, deadline) else tenure

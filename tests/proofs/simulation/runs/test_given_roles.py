@@ -34,7 +34,10 @@ def late_supervisor(monkeypatch):
 
 
 def release_any_term(patch):
-    patch.setattr(abandoned_roles, "was_given", lambda *_: False)
+    def is_left_by_run(session, record, current, deadline, shipped=abandoned_roles._is_left_by_run):
+        return shipped(session, record, current, deadline) if record.term else current.holder == session.node
+
+    patch.setattr(abandoned_roles, "_is_left_by_run", is_left_by_run)
 
 
 @pytest.mark.parametrize("name", MOVES)
