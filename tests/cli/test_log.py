@@ -4,7 +4,7 @@ import pytest
 
 from polity_cli.cli.roles.log import _lines
 from polity_cli.core.consensus.history import entry_of
-from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure, leased_claim
+from polity_cli.core.consensus.tenure import LEASED, PAUSED, VACANT, Tenure, marked_claim
 from polity_cli.roles.run.slots.attempts import attempt_slot
 
 ONE = VACANT.filled_by("n1", b"claim--1")
@@ -67,6 +67,6 @@ def test_a_job_shows_no_stored_digests(slot: str, reason: str, details: str) -> 
 def test_only_a_requested_transfer_is_labelled_as_a_transfer(
     node: str, is_run: bool, reason: str, details: str
 ) -> None:
-    tenure = ONE.transferred(node, leased_claim(b"claim--3") if is_run else b"claim--3")
+    tenure = ONE.transferred(node, marked_claim(b"claim--3", LEASED) if is_run else b"claim--3")
     log = [entry_of(tenure, 0, is_chosen=True, reason=reason), entry_of(ONE, 0, is_chosen=True)]
     assert _lines(log)[-1].endswith(f"{node}  {details}")

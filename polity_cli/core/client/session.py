@@ -32,15 +32,15 @@ from polity_cli.core.consensus.operation import Order, Outcome, Purpose, Verdict
 from polity_cli.core.consensus.rollback import NO_CHECK, RollbackDetector
 from polity_cli.core.consensus.slot import NO_SLOT, check_slot
 from polity_cli.core.consensus.tenure import (
+    FORGOTTEN,
+    LEASED,
     MAX_NODE_BYTES,
     HolderKind,
     Tenure,
     check_name,
     check_visible,
     exited_claim,
-    forgetting_claim,
     kind_of_claim,
-    leased_claim,
     marked_claim,
     usable_reason,
 )
@@ -433,7 +433,7 @@ class Session:
         The verdict is FORGOTTEN, VACANT (there is no such role), GUARD (a node holds it), NO_QUORUM or
         UNKNOWN.
         """
-        claim = forgetting_claim(self.voters.rng.id())
+        claim = marked_claim(self.voters.rng.id(), FORGOTTEN)
         order = Order(Purpose.FORGET, role, self.node, claim, retry=retry, reason=reason or "forgotten")
         return self._run(order, deadline)
 
@@ -560,7 +560,7 @@ class Session:
         """Return a random claim for a tenure with a holder. It has the LEASED prefix only if `leased`."""
         claim = self.voters.rng.id()
         if leased:
-            return leased_claim(claim)
+            return marked_claim(claim, LEASED)
         return claim if kind_of_claim(claim) is HolderKind.UNMARKED else self._claim(False)
 
     def _node_named(self, name: str) -> str:

@@ -44,11 +44,12 @@ from polity_cli.core.consensus.machine import Codec, Randomness
 from polity_cli.core.consensus.messages import Register
 from polity_cli.core.consensus.quorum import QuorumPercentage
 from polity_cli.core.consensus.tenure import (
+    FORGOTTEN,
+    LEASED,
     VOTER_LIST,
     Tenure,
     exited_claim,
-    forgetting_claim,
-    leased_claim,
+    marked_claim,
     rescued_claim,
 )
 from polity_cli.core.consensus.term_floor import cluster_id_with, floor_of
@@ -183,7 +184,7 @@ def rescue(
     for role, register in sorted(roles.items()):
         is_leased = is_group and newest(register)[0].kind.expires and not is_lock(role)
         decided[role] = _decided(
-            role, register, ballot, leased_claim(claim) if is_leased else claim, floor, jump
+            role, register, ballot, marked_claim(claim, LEASED) if is_leased else claim, floor, jump
         )
     # The same register as after a normal bootstrap.
     list_register = Register(ballot, ballot, Tenure(voter_list.epoch, digest.hex(), claim))
@@ -208,7 +209,7 @@ def _decided(role: str, register: Register, ballot: Ballot, claim: bytes, floor:
         claim = exited_claim(claim, tenure.exit_code)
     after = b"" if tenure.is_vacant else claim
     if tenure.is_forgotten:
-        claim = forgetting_claim(claim)
+        claim = marked_claim(claim, FORGOTTEN)
     if tenure.is_pinned:  # dropping a pin could start a database in the middle of a restore
         claim = tenure.claim
         after = tenure.after

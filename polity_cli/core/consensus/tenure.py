@@ -253,16 +253,6 @@ VACANT = Tenure(0, None, b"")
 """The tenure of a role that has never had an election."""
 
 
-def forgetting_claim(claim: bytes) -> bytes:
-    """Turn a random claim into the claim of an operation that forgets a role."""
-    return FORGOTTEN + claim[len(FORGOTTEN) :]
-
-
-def leased_claim(claim: bytes) -> bytes:
-    """Turn a random claim into the claim of a tenure that needs its lease."""
-    return LEASED + claim[len(LEASED) :]
-
-
 def marked_claim(claim: bytes, mark: bytes) -> bytes:
     """Turn a random claim into one that begins with `mark`."""
     return mark + claim[len(mark) :]

@@ -6,7 +6,6 @@ the log. Each function answers one question, and those with a session raise the 
 """
 
 from collections.abc import Sequence
-from itertools import zip_longest
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ID_BYTES
@@ -124,8 +123,7 @@ def was_transferred_from_run(log: Sequence[HistoryEntry]) -> bool | None:
 
     Return None if a gap in the log makes this impossible to determine.
     """
-    for entry, earlier in zip_longest(log, log[1:]):
-        assert entry is not None
+    for entry, earlier in zip(log, [*log[1:], None], strict=False):
         # Holders have odd terms and vacancies even ones, so a transfer raises the term by 2.
         before = earlier if earlier and earlier.term == entry.term - 2 else None
         # A node transfers a role to itself when a run starts there. In this case the run uses --keep.

@@ -18,7 +18,6 @@ from polity_cli.monitoring.status.work import (
     Service,
     ServiceState,
 )
-from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.halts import describe_halt, halt_hint, is_in_force
 from polity_cli.system.clock import utc
 
@@ -64,7 +63,7 @@ def _suspended_problem(role: str, seat: SeatFacts, level: Level) -> Problem:
 
 def _idle_problem(facts: RoleFacts, seat: SeatFacts, level: Level) -> Problem:
     why = "its lease has expired" if seat.idle == IdleCause.LEASE_OVER else "it was never started there"
-    if disk_pins.is_request(seat.tenure):
+    if seat.tenure.is_pinned:
         why = "`polity pin` did not finish"
     hint = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
     if not seat.gone:

@@ -29,11 +29,6 @@ _NO_START_MARK = PINNED + b"F"
 _DURING_PAUSE_MARK, _NO_START_DURING_PAUSE_MARK = PINNED_IN_PAUSE
 
 
-def is_request(role: Tenure) -> bool:
-    """Return whether this tenure of a role is a request for a disk pin."""
-    return role.is_pinned
-
-
 def is_disk_pin(lock: Tenure) -> bool:
     is_transfer = lock.claim_before == lock.claim
     follows_pin = lock.after[ID_BYTES:].startswith(PINNED)

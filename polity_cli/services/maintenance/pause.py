@@ -360,7 +360,7 @@ def _await_race_with_pin(session: Session, seat: str, lock: Tenure) -> Obstacle:
 def _is_pause_replaced_by_pin(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether a disk pin, or a request for one, has replaced the role's pause."""
     tenure = session.tenure_of(role, deadline=deadline)
-    if disk_pins.is_request(tenure):
+    if tenure.is_pinned:
         return tenure.stands_for_pause
     return disk_pins.suspends_pause(session.tenure_of(lock_of(role), deadline=deadline))
 

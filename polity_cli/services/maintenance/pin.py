@@ -176,7 +176,7 @@ class Pinning:
     def _request_disk_pin(self, session: Session, case: Case, node: str) -> Obstacle:
         seat = case.seat
         self._requested.add(seat)
-        if not (disk_pins.is_request(case.role) and case.role.holder == node):
+        if not (case.role.is_pinned and case.role.holder == node):
             outcome = disk_pins.request(
                 session,
                 seat,
@@ -239,7 +239,7 @@ class Pinning:
     def _withdraw_requests(self, session: Session) -> None:
         for seat in self._requested:
             role = _finalize_tenure(session, seat)
-            if disk_pins.is_request(role) and not _finalize_tenure(session, lock_of(seat)).is_pinned:
+            if role.is_pinned and not _finalize_tenure(session, lock_of(seat)).is_pinned:
                 tenure_or_raise(
                     session,
                     Purpose.TRANSFER,
@@ -316,12 +316,12 @@ class Unpinning:
             )
             return None
         role = _finalize_tenure(session, seat)
-        if disk_pins.is_request(role):
+        if role.is_pinned:
             self.nodes[seat] = str(role.holder)
             role = tenure_or_raise(
                 session, Purpose.TRANSFER, seat, disk_pins.withdraw(session, seat, role, operation_deadline())
             )
-            if disk_pins.is_request(role):
+            if role.is_pinned:
                 return seat_moving_obstacle(seat)
         name = lock_of(seat)
         lock = _finalize_tenure(session, name)

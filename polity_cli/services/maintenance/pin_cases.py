@@ -75,7 +75,7 @@ def why_idle(case: Case) -> str:
     """Return why a service is neither running nor about to start, or an empty string."""
     if case.role.stands_for_pause:
         return "is paused"
-    if disk_pins.is_request(case.role) or (case.role.is_vacant and keeps_failing(case)):
+    if case.role.is_pinned or (case.role.is_vacant and keeps_failing(case)):
         return "keeps failing"
     if not case.lock.is_vacant or case.role.kind.expires:
         return ""

@@ -11,7 +11,7 @@ from polity_cli.core.client.run_operation import run_operation
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import Ballot
 from polity_cli.core.consensus.operation import Order, Purpose, Verdict
-from polity_cli.core.consensus.tenure import VACANT, forgetting_claim
+from polity_cli.core.consensus.tenure import FORGOTTEN, VACANT, marked_claim
 from polity_cli.core.consensus.voter_change import VoterChange
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.voter import handler
@@ -272,7 +272,7 @@ def test_a_returning_voter_does_not_restore_the_holder_of_a_forgotten_role(forgo
 
     def run(purpose, *roles):
         for role in roles:
-            claim = forgetting_claim(rng.id()) if purpose is Purpose.FORGET else rng.id()
+            claim = marked_claim(rng.id(), FORGOTTEN) if purpose is Purpose.FORGET else rng.id()
             run_operation(
                 runner,
                 Order(purpose, role, "n1", claim),

@@ -6,7 +6,7 @@ from polity_cli.core.consensus import horizon
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.acceptor import VoterIdentity, on_entering, receive
 from polity_cli.core.consensus.ballot import ZERO
-from polity_cli.core.consensus.tenure import VACANT, VOTER_LIST, Tenure, forgetting_claim
+from polity_cli.core.consensus.tenure import FORGOTTEN, VACANT, VOTER_LIST, Tenure, marked_claim
 from tests.core.consensus.candidates import (
     B1,
     B2,
@@ -23,7 +23,7 @@ from tests.core.consensus.candidates import (
 
 ATTEMPT = b"attempt1"
 DIGEST = b"d" * 16
-TOMBSTONE = EMPTIED.forgotten(forgetting_claim(b"claim-f1"))
+TOMBSTONE = EMPTIED.forgotten(marked_claim(b"claim-f1", FORGOTTEN))
 HORIZON = horizon.at(2, 1000)
 
 

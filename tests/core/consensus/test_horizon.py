@@ -11,7 +11,7 @@ from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.operation import Order, Purpose, Verdict
 from polity_cli.core.consensus.quorum import QuorumPercentage
 from polity_cli.core.consensus.reconfiguration_state import ReconfigurationVerdict
-from polity_cli.core.consensus.tenure import VOTER_LIST, forgetting_claim
+from polity_cli.core.consensus.tenure import FORGOTTEN, VOTER_LIST, marked_claim
 from polity_cli.core.membership.change import error_of_change
 from polity_cli.core.wire import codec
 from polity_cli.system.clock import Deadline
@@ -30,7 +30,7 @@ def clock(monkeypatch):
 
 
 def forget(cluster, record, role=ROLE, node="n1"):
-    order = Order(Purpose.FORGET, role, node, forgetting_claim(cluster.rng.id()))
+    order = Order(Purpose.FORGET, role, node, marked_claim(cluster.rng.id(), FORGOTTEN))
     return run_operation(cluster.broadcaster(), order, record, local=None, deadline=Deadline(20.0))
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from polity_cli.core.consensus.tenure import leased_claim
+from polity_cli.core.consensus.tenure import LEASED, marked_claim
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.wire.report import NodeReport
 from polity_cli.monitoring.status.evaluation import VoterHealth
@@ -230,7 +230,7 @@ def test_a_seat_that_stays_vacant_despite_a_standby_is_a_warning(ago_s, warnings
 @pytest.mark.parametrize(("idle", "recalls"), [(None, False), (IdleCause.LEASE_OVER, True)])
 def test_the_hint_for_a_missed_slot_does_not_recall_a_running_command(idle, recalls):
     facts = job(slot=YESTERDAY)
-    tenure = facts.seats[0].tenure.filled_by("db1", leased_claim(bytes(8)))
+    tenure = facts.seats[0].tenure.filled_by("db1", marked_claim(bytes(8), LEASED))
     work = evaluate(
         [facts._replace(seats=[facts.seats[0]._replace(tenure=tenure, idle=idle)])], SLOT_AT + 300
     )

@@ -3,7 +3,7 @@
 import pytest
 
 from polity_cli.core.consensus.history import entry_of
-from polity_cli.core.consensus.tenure import PAUSED, Tenure, leased_claim
+from polity_cli.core.consensus.tenure import LEASED, PAUSED, Tenure, marked_claim
 from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.monitoring.status.blocks import BlockedPeriod, blocks_in
 from polity_cli.monitoring.status.work_events import WorkEvent, _reported_kills, lost_quorums
@@ -16,7 +16,7 @@ UNBLOCKED = f"{reasons.UNBLOCKED}n3"
 
 def log(*terms, is_leased=True):
     """Each term is a time, a holder and perhaps a reason, oldest first."""
-    claim = leased_claim(b"claim---") if is_leased else b"claim---"
+    claim = marked_claim(b"claim---", LEASED) if is_leased else b"claim---"
     entries = [
         entry_of(Tenure(term, holder, claim), at, is_chosen=True, reason="".join(reason))
         for term, (at, holder, *reason) in enumerate(terms, 1)

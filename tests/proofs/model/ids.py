@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import permutations
 
 from polity_cli.core.consensus.operation import Purpose
-from polity_cli.core.consensus.tenure import FORGOTTEN, forgetting_claim
+from polity_cli.core.consensus.tenure import FORGOTTEN, marked_claim
 
 Attempt = tuple[int, int]
 """One ballot: the index of its operation, and the number of the attempt or the epoch in which it is made."""
@@ -16,7 +16,7 @@ Order = tuple[Attempt, ...]
 def claim_of(op: int, purpose: Purpose = Purpose.ELECT) -> bytes:
     """The claim of an operation, by its index in the case."""
     claim = bytes((0xC0, op)) * 4
-    return forgetting_claim(claim) if purpose is Purpose.FORGET else claim
+    return marked_claim(claim, FORGOTTEN) if purpose is Purpose.FORGET else claim
 
 
 def operation_of(claim: bytes) -> int | None:

@@ -53,4 +53,4 @@ def the_first_survivor_has_the_newest_register(patch):
 
 
 def a_rescue_revives_forgotten_roles(patch):
-    patch.setattr(rescue, "forgetting_claim", lambda claim: claim)
+    patch.setattr(rescue, "FORGOTTEN", b"")

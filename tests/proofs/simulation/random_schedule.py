@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from polity_cli.core.consensus.operation import Order, Purpose, Verdict
-from polity_cli.core.consensus.tenure import Tenure, forgetting_claim
+from polity_cli.core.consensus.tenure import FORGOTTEN, Tenure, marked_claim
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.voter import handler
 from polity_cli.core.voter.ledger import Ledger
@@ -155,7 +155,7 @@ class RandomSchedule:
         node = f"n{planned.home}"
         claim = rng.id()
         if planned.purpose is Purpose.FORGET:
-            claim = forgetting_claim(claim)
+            claim = marked_claim(claim, FORGOTTEN)
         if won is not None:
             claim = won.claim
             planned = planned._replace(term=won.term)

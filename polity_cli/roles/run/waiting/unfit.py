@@ -109,7 +109,7 @@ class UnfitStandby:
 
     def _vacate_seat(self, session: Session, seat: str, tenure: Tenure, why: str) -> None:
         """Vacate a seat without marking it as released, so the next holder still waits for old leases."""
-        if disk_pins.is_request(tenure):
+        if tenure.is_pinned:
             disk_pins.withdraw(session, seat, tenure, Deadline(QUERY_TIMEOUT_S))
             return
         outcome = session.recall(
@@ -138,7 +138,7 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
     tenure = session.tenure_of(seat, deadline=deadline)
     if tenure.holder != session.node or tenure.has_used_slot:
         return None
-    if disk_pins.is_request(tenure):
+    if tenure.is_pinned:
         return tenure
     if not tenure.is_transferred:
         return None

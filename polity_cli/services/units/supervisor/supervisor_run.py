@@ -5,7 +5,6 @@ from logging import INFO, WARNING
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
-from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.lifecycle import Run
 from polity_cli.roles.run.reporter import Reporter
@@ -47,7 +46,7 @@ class ServiceRun(Frontend, RunWork):
         self._lock_manager.check_may_request(session, spec.role)
 
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
-        if disk_pins.is_request(given):
+        if given.is_pinned:
             self._lock_manager.pin_on_request(session, seat, given)
 
     def advise(self, text: str) -> None:

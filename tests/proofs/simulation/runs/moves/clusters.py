@@ -7,7 +7,6 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.core.consensus.work_locks import lock_of
-from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.spec import Bounds
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.checkers.runs import check_runs
@@ -198,7 +197,7 @@ class MoveSimulation(Simulation):
         found = set()
         if role.is_paused:
             found.add(Restriction.PAUSE)
-        if lock.is_pinned or disk_pins.is_request(role):
+        if lock.is_pinned or role.is_pinned:
             found.add(Restriction.PIN)
         found &= self._requested
         is_on_dead_node = lock.holder is not None and not self._net.is_up(lock.holder)
