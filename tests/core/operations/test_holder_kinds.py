@@ -6,9 +6,16 @@ from contextlib import closing
 import pytest
 
 from polity_cli.core.consensus import tenure as marks
+from polity_cli.core.consensus.history import HOLDER_GONE, LEASE_OVER
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, HolderKind, marked_claim
-from polity_cli.core.operations.holder_kinds import may_be_elected, may_be_held_by_run, may_expire
+from polity_cli.core.operations.holder_kinds import (
+    may_be_elected,
+    may_be_held_by_run,
+    may_expire,
+    was_moved_on_request,
+)
 from polity_cli.core.voter import indexes
+from polity_cli.system.clock import Deadline
 
 # Ledgers store these bytes.
 MARKS = {
@@ -69,3 +76,21 @@ def test_the_ledgers_index_agrees_about_the_vacancy_after_each_kind(kind):
 )
 def test_what_a_tenure_shows_by_itself(tenure, answers):
     assert (may_expire(tenure), may_be_held_by_run(tenure), may_be_elected(tenure)) == answers
+
+
+@pytest.mark.parametrize(
+    ("to", "reason", "is_requested"),
+    [
+        ("n2", "kernel upgrade", True),
+        ("n1", "kernel upgrade", False),
+        ("n2", "", False),
+        ("n2", LEASE_OVER.format(holder="n1"), False),
+        ("n2", f"{HOLDER_GONE} for 60 s", False),
+    ],
+)
+def test_a_failover_or_a_runs_own_term_is_not_a_requested_move(simulated, to, reason, is_requested):
+    session = simulated(3).session("n1")
+    elected = session.elect("web").tenure
+    assert not was_moved_on_request(session, "web", elected, Deadline(5))
+    moved = session.transfer("web", to, anew=True, leased=True, reason=reason).tenure
+    assert was_moved_on_request(session, "web", moved, Deadline(5)) is is_requested
