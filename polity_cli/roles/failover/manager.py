@@ -202,10 +202,11 @@ class FailoverManager:
         was_absent = before is not None and before.state in absent and before.tenure == view.tenure
         policy = self._policies[role]
         holder = f"{view.tenure.holder} holds it (term {view.tenure.term})"
-        if view.state in absent and not was_absent and policy.recall:
+        may_fail_over = policy.recall and not view.tenure.kind.needs_process
+        if view.state in absent and not was_absent and may_fail_over:
             outlook = f"it will lose the role in {policy.takeover_delay:g} s unless it comes back"
             logger.warning("%s: %s and is %s in Serf; %s", role, holder, status or "not listed", outlook)
-        elif was_absent and view.state is HolderState.HELD and policy.recall:
+        elif was_absent and view.state is HolderState.HELD and may_fail_over:
             logger.info("%s: %s and is back; failover is cancelled", role, holder)
 
     def _read_members(self, session: Session) -> frozenset[str]:

@@ -90,3 +90,10 @@ def test_injected_bug_an_agent_is_an_obstacle_to_an_adoption(with_job, monkeypat
     monkeypatch.setattr(adoption, "was_won_by_failover", lambda *_: False)
     with pytest.raises(AssertionError):
         test_only_a_role_that_an_agent_took_is_no_obstacle_to_an_adoption(with_job)
+
+
+def test_the_log_announces_no_failover_of_a_run(with_job):
+    cluster = with_job(20.0, holder=None)
+    cluster.session("n1").elect("job", leased=True)
+    (line,) = manage(cluster, takeover_delay=10.0).log
+    assert line.startswith("job: not taken over, because a lock, a job or a service holds it")
