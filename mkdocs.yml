@@ -40,6 +40,7 @@ nav:
       - getting-started/comparison.md
   - Guides:
       - guides/elections.md
+      - guides/handlers.md
       - guides/autoscaling.md
       - guides/locks.md
       - guides/jobs.md

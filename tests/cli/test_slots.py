@@ -156,8 +156,8 @@ def test_on_deploy_logs_a_failed_release_with_the_advice_of_the_notification(nod
 
 @pytest.mark.slow
 def test_a_rollback_on_another_node_leaves_both_daemons_running_as_the_guide_warns(nodes, tmp_path) -> None:
-    guide = (ROOT / "docs/guides/elections.md").read_text()
-    section = " ".join(guide.partition("### On a user event")[2].partition("\n#")[0].split())
+    guide = (ROOT / "docs/guides/handlers.md").read_text()
+    section = " ".join(guide.partition("## On a user event")[2].partition("\n#")[0].split())
     assert re.search(r"different node.* two versions can be running .*\[service\]\(services\.md\)", section)
 
     upgrade, rollback = re.findall(r'serf event -coalesce=false deploy "?([^"\n]+)', guide)[-2:]

@@ -33,6 +33,7 @@ from polity_cli.core.config.agent_units import AgentUnit
 from polity_cli.core.config.paths import expand_home
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.shell import shell_line
+from polity_cli.core.membership.voter_tags import tag_deletion
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.core.transport.presence import installation_id
 from polity_cli.core.transport.served_serf import own_member
@@ -132,6 +133,8 @@ def uninstall(options: Options, report: Report) -> None:
         _report_vote_and_roles(settings, report)
     if installed.commands:
         report(f"to install the agent again, run `{install_command(installed.command.options)}`")
+    if not is_left_to_unit:
+        report(f"to remove polity from this node for good, finish with `{tag_deletion(settings.namespace)}`")
 
 
 class NotInstalled(Unfit):

@@ -5,9 +5,10 @@ from contextlib import closing, suppress
 
 from polity_cli.core.client.local import entered_record
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.leave_record import LeaveRecord, LeaveStage
-from polity_cli.core.transport.endpoint import tag_name
+from polity_cli.core.transport.endpoint import events_tag, tag_name
 from polity_cli.core.transport.port import LEAVING
 from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
 from polity_cli.core.transport.spares import NO_CLUSTER, auto_tag, cluster_label, leave_time_tag, zone_tag
@@ -183,3 +184,9 @@ class VoterTags:
         config = read_serf_config(self._settings.rpc_addr)
         is_known = bool(config.command) and not config.unreadable and not config.text("tags_file")
         return not is_known or self._settings.namespace in config.tags()
+
+
+def tag_deletion(namespace: str) -> str:
+    """Return the command that deletes all of polity's tags from a node. It works without polity."""
+    names = [tag(namespace) for tag in (auto_tag, tag_name, events_tag, expect_tag, leave_time_tag, zone_tag)]
+    return f"serf tags {' '.join(shell_option('-delete', name) for name in (*names, namespace))}"

@@ -5,10 +5,9 @@ A drain is stored as a reserved role, so both are passed as `SeatFacts`, keyed b
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from polity_cli.core.consensus.shell import shell_option, shell_word
+from polity_cli.core.consensus.shell import shell_word
+from polity_cli.core.membership.voter_tags import tag_deletion
 from polity_cli.core.operations.seats import split_seat
-from polity_cli.core.transport.endpoint import events_tag, tag_name
-from polity_cli.core.transport.spares import auto_tag, leave_time_tag, zone_tag
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import FORGOTTEN_H, Level, Maintenance, Problem, RoleFacts, SeatFacts
 from polity_cli.monitoring.view.view import View
@@ -66,16 +65,10 @@ def long_leaves(view: View, now_s: float) -> Iterator[Problem]:
         if node in view.retired:
             finish = (
                 "terminate the node. If it stays in Serf without polity, run "
-                f"`{_tag_deletion(view.namespace)}` there"
+                f"`{tag_deletion(view.namespace)}` there"
             )
         hint = f"to undo the leave, run `polity leave --cancel` on {node}. To complete it, {finish}"
         yield Problem(Level.WARNING, ProblemKind.LONG_LEAVE, None, text, hint, node)
-
-
-def _tag_deletion(namespace: str) -> str:
-    """Return the command that deletes the tags of a node that has left. It works without polity."""
-    names = (tag(namespace) for tag in (auto_tag, tag_name, events_tag, leave_time_tag, zone_tag))
-    return f"serf tags {' '.join(shell_option('-delete', name) for name in names)}"
 
 
 def long_drains(drains: Mapping[str, SeatFacts], now_s: float) -> Iterator[Problem]:

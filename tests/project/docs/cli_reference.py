@@ -76,7 +76,7 @@ _PAGES = {
     "guard": "../guides/fencing.md",
     "dissolve": "../operations/nodes.md#two-clusters-were-joined",
     "agent": "../guides/elections.md#setting-up",
-    "succeed": "failover.md#nodes-with-hooks",
+    "succeed": "../operations/hooks.md#automatic-failover",
     "pin": "../operations/maintenance.md#pinning-a-service",
     "job logs": "../guides/jobs.md#checking-results-and-output",
     "upgrade": "../operations/upgrading.md",

@@ -161,7 +161,7 @@ TABLES = {
     ),
     "roles.NAME": (
         (
-            "Configures [automatic failover](../guides/elections.md#automatic-failover) for the role NAME, "
+            "Configures [automatic failover](failover.md#automatic-failover) for the role NAME, "
             "or [the order of its standbys](failover.md#services-jobs-and-locks). Quote a name that contains "
             'spaces or dots, for example `[roles."web front"]`.'
         ),

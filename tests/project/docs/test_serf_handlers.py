@@ -10,7 +10,6 @@ import pwd
 import re
 import shutil
 import subprocess
-import sys
 
 import pytest
 
@@ -241,16 +240,11 @@ def test_an_invalid_release_is_logged_and_uses_no_slot(node, payload):
     assert re.fullmatch(r"[\d: -]+on-deploy: ignored the event [ -~]+\n", node.log())
 
 
-def test_the_guides_command_finds_the_samples(node):
-    (command,) = set(re.findall(r"(?m)^[#$] (cd .+)", (ROOT / "docs/guides/elections.md").read_text()))
-    assert node.run(f"{command} && pwd", PATH=f"{sys.prefix}/bin:{os.defpath}") == (0, f"{SAMPLES}\n", "")
-
-
 def test_the_token_recipe_names_serfs_user(node):
-    node.run(blocks("guides/elections", "sh")[0], HOME=str(node.home), SERF_RPC_AUTH="secret")
+    node.run(blocks("guides/handlers", "sh")[0], HOME=str(node.home), SERF_RPC_AUTH="secret")
     settings = load(config=f"{node.home}/.config/polity/polity.toml", environ={})
     assert (settings.rpc_addr, settings.rpc_auth, settings.rpc_user) == ("127.0.0.1:7373", "secret", "root")
 
 
 def test_the_guide_quotes_its_first_handler():
-    assert blocks("guides/elections", "sh")[1] in (SAMPLES / "on-purge").read_text()
+    assert blocks("guides/elections", "sh")[0] in (SAMPLES / "on-purge").read_text()

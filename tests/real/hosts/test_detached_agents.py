@@ -124,13 +124,19 @@ def test_the_job_runs_on_one_node_throughout_the_life_of_its_holder(site_of):
 
     # The removal.
     site[holder].do("crontab -u ops -r")
-    for _, command, _ in steps("docs/guides/elections.md", "Removing polity from a node"):
-        site[holder].do(as_ops(command), timeout_s=120)
+    remove_polity(site[holder])
     site[holder].do(as_ops("rm -r .local"))
     (successor,) = nodes_of_next_run(site)
     assert successor != holder
     assert agents(site[holder]) == []
     assert site[successor].do(monitor) == ""
+
+
+def remove_polity(host, *, leaves=True):
+    """Follow the election guide, and then the last line of the output."""
+    ((_, command, _),) = steps("docs/guides/elections.md", "Removing polity from a node")
+    output = host.do(as_ops(command if leaves else command.removeprefix("polity leave && ")), timeout_s=120)
+    host.do(as_ops(output.splitlines()[-1].split("`")[1]))
 
 
 def test_removing_polity_from_one_node_and_then_from_all_leaves_no_tags(site_of):
@@ -143,16 +149,13 @@ def test_removing_polity_from_one_node_and_then_from_all_leaves_no_tags(site_of)
     db1.do(as_ops("polity elect primary --wait --timeout 50"))
     db1.do(as_ops("polity voters --ready --wait --timeout 50"))
 
-    def follow(heading):
-        for name, command, _ in steps("docs/guides/elections.md", heading):
-            site[name].do(as_ops(command), timeout_s=120)
-
-    follow("Removing polity from a node")
+    remove_polity(db1)
     wait_for(lambda: "polity" not in db2.do("serf members -name db1"), 30, "db1 to have no tags")
     db2.do(as_ops("polity elect primary"))
     wait_for(lambda: db2.run(as_ops("polity status --strict")).returncode == 0, 30, "no warnings")
 
-    follow("Removing polity from all nodes")
+    for host in site.hosts[1:]:
+        remove_polity(host, leaves=False)
     wait_for(lambda: "polity" not in db2.do("serf members"), 30, "all nodes to have no tags")
     assert not any(agents(host) for host in site.hosts)
 

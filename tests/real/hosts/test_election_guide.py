@@ -126,7 +126,7 @@ def test_the_examples_in_the_elections_guide_work(site_of):
     wait_for(lambda: db1.read(log).count("voting as db1") == 2, 150, "cron to start the agent")
     assert db1.run(as_ops("polity elect dns --take-over --wait")).returncode == 3
 
-    table = blocks("guides/elections", "toml")[0]
+    table = blocks("reference/failover", "toml")[0]
     db2.do(as_ops(f"printf %s {shlex.quote(table)} >>~/.config/polity/polity.toml; polity agent --reload"))
     assert db2.do(as_ops("polity who -q primary")) == "db2\n", "the RPC token is still found"
 

@@ -20,7 +20,7 @@ def host(site_of):
     (host,) = site_of(1).hosts
     add_user(host)
     start_serf(host)
-    save_settings = blocks("guides/elections", "sh")[0].replace('"root"', '"ops"')
+    save_settings = blocks("guides/handlers", "sh")[0].replace('"root"', '"ops"')
     host.do(as_ops(f"export {SERF_ENV}\n{save_settings}"))
     host.do(as_ops(f"{DETACH}; polity found --expect 1 --wait; polity elect primary"))
     return host

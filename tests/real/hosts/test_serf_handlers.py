@@ -1,4 +1,4 @@
-"""Installs the sample handlers as the election guide says, for each of its three ways to run Serf.
+"""Installs the sample handlers as their guide says, for each of its three ways to run Serf.
 
 Serf always has its own RPC address and a token. `tests/project/docs/test_serf_handlers.py` covers odd input.
 """
@@ -15,8 +15,9 @@ from tests.real.hosts.machine import ROOT
 from tests.real.hosts.users_serf import HOME, RPC_ADDR, SERF_ENV, TOKEN, add_user, as_ops, wait_for_serf
 from tests.support.pages import blocks
 
-GUIDE = (ROOT / "docs/guides/elections.md").read_text()
-TOKEN_RECIPE = f"export {SERF_ENV}\n{blocks('guides/elections', 'sh')[0]}"
+GUIDE = (ROOT / "docs/guides/handlers.md").read_text()
+IN_SAMPLES = f"cd {ROOT}/docs/samples/serf"
+TOKEN_RECIPE = f"export {SERF_ENV}\n{blocks('guides/handlers', 'sh')[0]}"
 SCRIPTS = {
     "purge-cache": 'echo "$(hostname) $HOME" >>/run/shared/purges',
     "set-backends": 'echo $(cut -d" " -f1 | sort) >>/run/shared/backends',
@@ -62,7 +63,7 @@ class SerfAsRoot:
         host.do(f"export HOME={self.home}\n{TOKEN_RECIPE}")
 
     def install_handlers(self, host):
-        host.do("\n".join(commands("If Serf runs as root")))
+        host.do("\n".join([IN_SAMPLES, *commands("If Serf runs as root")]))
 
     def start_serf(self, host):
         host.do("systemctl start serf")
@@ -90,7 +91,7 @@ class SerfAsSystemUser(SerfAsRoot):
         host.do(f"useradd --system --user-group --home-dir {self.home} --shell /usr/sbin/nologin serf")
         recipe = TOKEN_RECIPE.replace("dir=~/.config/polity", inline("dir=")).replace('"root"', '"serf"')
         host.do(f"{recipe}\n{inline('chgrp')}")
-        drop_in = f"[Service]\nUser=serf\nExecStartPre=\n{inline('KillMode')}\n"
+        drop_in = "[Service]\nUser=serf\nExecStartPre=\n"
         host.install("/etc/systemd/system/serf.service.d/user.conf", drop_in)
         host.do("systemctl daemon-reload")
 
@@ -119,7 +120,7 @@ class SerfAsPipxUser(SerfAsRoot):
         host.do(as_ops(f"mkdir serf\n{TOKEN_RECIPE}"))
 
     def install_handlers(self, host):
-        host.do(as_ops("\n".join(commands("If Serf runs as the user who ran pipx"))))
+        host.do(as_ops("\n".join([IN_SAMPLES, *commands("If Serf runs as the user who ran pipx")])))
 
     def start_serf(self, host):
         serf = "env -i PATH=/usr/bin setsid serf agent -config-dir serf"
