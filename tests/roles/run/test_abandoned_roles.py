@@ -5,6 +5,7 @@ import signal
 import subprocess
 from contextlib import closing, nullcontext
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -218,6 +219,10 @@ def test_survivors_are_killed_at_once_unless_their_run_has_spared_them(tmp_path,
     pid = int(subprocess.check_output(["sh", "-c", script], env={"POLITY_INVOCATION": invocation.id}))
     monkeypatch.setattr(processes, "children", lambda _: ())  # even if this process adopts orphans
     try:
+        # During exec(2), a process shows no environment, so only the agent's next search would kill it.
+        shown = Path(f"/proc/{pid}")
+        wait_for(lambda: (shown / "cmdline").read_bytes().startswith(b"sleep"), 10, "the survivor's exec")
+        wait_for((shown / "environ").read_bytes, 10, "the survivor's environment")
         assert AbandonedRoles(SETTINGS._replace(state_dir=str(tmp_path)), "n1", 15.0).due() == set()
         assert processes.is_running(pid) == has_finished
     finally:
