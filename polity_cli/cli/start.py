@@ -1,4 +1,4 @@
-"""Provides the entry point of `polity`, which chooses how to import before it imports anything else.
+"""Provides the entry point of `polity`, which chooses how to import the commands.
 
 Help, shell completion and the commands that only read import each module when they first use it. All others
 import at the start, because an import can fail or block. That must not happen after an election has been won,
@@ -8,23 +8,15 @@ at a lease's deadline, in a forked watchdog, or after an upgrade has replaced th
 import os
 import sys
 
-lazy from polity_cli.cli import main as command_line
+# Always eager, with all that it imports: that code also runs in signal handlers, and reports that the process
+# has run out of memory or file descriptors.
+from polity_cli.cli import main as command_line
 
 _READERS = ("doctor", "export", "log", "members", "metrics", "roles", "serf-config", "slots", "status", "who")
 _GROUPS = ("job", "notify", "service", "voters")
 _HELP = ("--help", "-h")
 _UNLIMITED_WAITS = ("--wait", "--watch")
 """With these options, a command can outlive an upgrade."""
-
-_EAGER_MODULES = (
-    "polity_cli.cli.main",
-    "polity_cli.cli.common.interruption",
-    "polity_cli.system.process_exit",
-    "polity_cli.system.shortage",
-    "polity_cli.system.signals",
-    "polity_cli.system.stop",
-)
-"""These run in signal handlers, or after the process has run out of memory or file descriptors."""
 
 
 def main() -> None:
@@ -57,4 +49,4 @@ def only_reads(args: list[str]) -> bool:
 
 def _may_be_lazy(importer: str | None, *_: object) -> bool:
     """Return whether a module's imports may wait. Other projects' modules can rely on their side effects."""
-    return importer is not None and importer.startswith("polity_cli.") and importer not in _EAGER_MODULES
+    return importer is not None and importer.startswith("polity_cli.")

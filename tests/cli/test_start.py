@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-from importlib.util import find_spec
 
 import pytest
 
@@ -63,8 +62,14 @@ def test_the_lazy_commands_are_exactly_these():
     assert lazy == "doctor export log members metrics roles serf-config slots status who"
 
 
-def test_the_modules_that_stay_eager_exist():
-    assert all(map(find_spec, start._EAGER_MODULES))
+def test_a_lazy_command_reports_a_lack_of_descriptors_once(tmp_path):
+    """The signal waker's pipe takes the last two, so neither its thread nor the error can import anything."""
+    command = ["prlimit", "--nofile=5", sys.executable, "-m", "polity_cli", "doctor"]
+    env = environment(POLITY_STATE_DIR=str(tmp_path))
+    done = subprocess.run(command, env=env, capture_output=True, text=True)
+    message, hint = done.stderr.splitlines()
+    assert (done.returncode, message) == (8, "polity: too many open files")
+    assert "ulimit -n" in hint
 
 
 @pytest.mark.parametrize(
