@@ -7,6 +7,7 @@ import click
 
 from polity_cli.cli import guesses
 from polity_cli.cli.common.terminal import write_answer
+from polity_cli.errors import BadInput
 from polity_cli.system.manual import manual_page
 from polity_cli.version import __version__
 
@@ -87,6 +88,9 @@ class LazyGroup(GuessingGroup):
         click.Command.format_options(self, ctx, formatter)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and not ctx.resilient_parsing:  # click would raise the help as an error's message
+            click.echo(ctx.get_help(), err=True)
+            ctx.exit(BadInput.exit_code)
         return super().parse_args(ctx, args if ctx.resilient_parsing else guesses.interpret(ctx, args))
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

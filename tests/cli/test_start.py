@@ -72,6 +72,13 @@ def test_a_lazy_command_reports_a_lack_of_descriptors_once(tmp_path):
     assert "ulimit -n" in hint
 
 
+def test_without_arguments_the_help_is_printed_as_an_error():
+    command = [sys.executable, "-m", "polity_cli"]
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True)
+    page = subprocess.check_output([*command, "--help"], env=environment(), text=True)
+    assert (done.returncode, done.stdout, done.stderr) == (2, "", page)
+
+
 @pytest.mark.parametrize(
     ("line", "variables"),
     [
