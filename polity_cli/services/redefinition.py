@@ -89,6 +89,7 @@ def differences(old: StoredOptions, new: StoredOptions) -> list[str]:
         lines.append(_change(old.arguments, new.arguments))
     lines += _differences(old.single, new.single)
     lines += _differences(old.items, new.items)
+    lines += [f"changed the order of {name}" for name in _reordered_options(old, new)]
     lines += _differences(_location_options(old), _location_options(new))
     return lines
 
@@ -102,6 +103,14 @@ def _differences[K](old: Mapping[K, StoredOption], new: Mapping[K, StoredOption]
     for key, option in new.items():
         if key not in old:
             yield f"added {option}"
+
+
+def _reordered_options(old: StoredOptions, new: StoredOptions) -> Iterator[str]:
+    """Yield the options whose common values are in another order, which pairs --ip with --interface."""
+    for name in dict.fromkeys(name for name, _ in old.items):
+        before = [key for key in old.items if key[0] == name and key in new.items]
+        if before != [key for key in new.items if key in before]:
+            yield name
 
 
 def _change(old: StoredOption, new: StoredOption) -> str:

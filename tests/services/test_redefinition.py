@@ -166,6 +166,9 @@ def test_the_complete_command_of_a_service_has_the_new_values_and_the_omitted_on
         ("--ip 192.0.2.1", "--ip 192.0.2.1/24", ["changed --ip from 192.0.2.1/32 to 192.0.2.1/24"]),
         ("", "db --role web", ["changed the units from web.service to web.service db.service"]),
         ("--local /srv/a", "--local srv-a.mount", ["changed --local from /srv/a to srv-a.mount"]),
+        ("--ip 192.0.2.1 --ip 192.0.2.2", "--ip 192.0.2.2 --ip 192.0.2.1", ["changed the order of --ip"]),
+        ("--local a --local b", "--local b --local a", ["changed the order of --local"]),
+        ("--local a --local b", "--local c --local a --local b", ["added --local c"]),
         ("--fence none", "", ["removed --fence none"]),
         ("--role web --lease 10 --max 1 --restarts 0", "", []),
         ("--namespace polity", "", ["removed --namespace polity"]),
@@ -257,6 +260,11 @@ def test_no_value_of_a_variable_is_shown(node, tmp_path):
 def test_a_new_value_or_a_kept_setting_of_a_job_needs_nothing(node, old, new, expected):
     add(node, f"{BACKUP} {old}")
     assert differences(node, f"{BACKUP} {new}") == expected
+
+
+def test_variables_in_another_order_change_nothing(node):
+    add(node, f"{BACKUP} --env B=1 --env A=2 true")
+    assert add(node, f"{BACKUP} --env A=2 --env B true") == []
 
 
 def test_a_job_keeps_its_time_zone_if_the_machine_gets_another(node, monkeypatch):

@@ -75,6 +75,7 @@ def with_stored_values(env: Iterable[str], stored: Mapping[str, str]) -> tuple[s
     """Return one assignment for each name. Raises BadInput.
 
     An --env NAME without a value gets the one from the exported script, or else the job's current one.
+    Stored names keep their order, so that listing them in another order changes nothing.
     """
     assignments = {}
     for variable in env:
@@ -87,7 +88,8 @@ def with_stored_values(env: Iterable[str], stored: Mapping[str, str]) -> tuple[s
                 f"--env {variable} has no value, and the job has none that can be read on this node",
                 hint="write NAME=VALUE, or use --env-file. To keep the value of an existing job, use sudo",
             )
-    return tuple(assignments.values())
+    kept = [assignments.pop(name) for name in stored if name in assignments]
+    return *kept, *assignments.values()
 
 
 def system_variables(inherited: Container[str]) -> dict[str, str]:
