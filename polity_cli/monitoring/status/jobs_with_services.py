@@ -53,9 +53,7 @@ def miss_by_service(
             f"{where}, which has the schedule '{job_report.work.line}' in "
             f"{job_report.work.zone or 'its own time zone'}"
         )
-        return Miss(
-            cause, "run the same `polity job add` command on all nodes, and set the same time zone on them"
-        )
+        return Miss(cause, "run the same `polity job add` command on all nodes, with the same --time-zone")
     if node in facts.view.leaving:
         hint = f"move {service}, or run `polity leave --cancel` on {node}. {manual_run_hint}"
         return Miss(f"{where}, which is leaving the cluster", hint)

@@ -53,7 +53,7 @@ def _follow_hint(problem: dict, view: View) -> Iterator[Action]:
         yield polity("forget", NODES[0], role, role=role)
     if role in JOBS_WITH_DB and problem["level"] == "error" and view.holder("db") not in nodes:
         yield from (polity("job remove", node, role, role=role) for node in nodes)
-    if problem["kind"] == "missed" and "and set the same time zone on them" in problem["hint"]:
+    if problem["kind"] == "missed" and "with the same --time-zone" in problem["hint"]:
         words = role, "--at=@yearly", "--lease=10", "--with=db", "--", "/usr/local/bin/work", role
         yield from (polity("job add", node, *words, role=role) for node in nodes)
     named = re.findall(r"\bon (db\d)", problem["hint"])
