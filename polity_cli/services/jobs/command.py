@@ -1,11 +1,12 @@
 """Runs one attempt of a job as a supervised command, saves its output, and follows its --with service."""
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from functools import partial
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.only_if import CheckFailed, check_failed
-from polity_cli.errors import BadInput, NotStarted
+from polity_cli.errors import BadInput, NotStarted, Unfit
 from polity_cli.roles.run.holding.runner import UNHEALTHY, SupervisedCommand
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.stages import Confirmed
@@ -13,6 +14,7 @@ from polity_cli.roles.run.work import Ended
 from polity_cli.services.jobs import output, program
 from polity_cli.services.jobs.capture import Capture
 from polity_cli.services.jobs.definition import JobDefinition
+from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.running import showing_run
 from polity_cli.services.jobs.with_service import OwnService
 from polity_cli.system.log import logger
@@ -38,7 +40,12 @@ class CapturedCommand(SupervisedCommand):
         self._why_waiting = ""
 
     def check_eligible(self, session: Session, spec: RunSpec) -> None:
-        """Raise CheckFailed unless the job's service is up on this node and the job's files are available."""
+        """Raise CheckFailed unless the job's service is up on this node and the job's files are available.
+
+        Raises Unfit if the job was removed from the crontab, which does not stop a runner that is waiting.
+        """
+        if self._definition.in_crontab and not JobFile.of(self._definition.role).exists():
+            raise Unfit(f"{spec.role} was removed from this node, so its waiting run was not started")
         if self._service is None:
             return
         try:
@@ -52,7 +59,8 @@ class CapturedCommand(SupervisedCommand):
 
     def run(self, held: Confirmed) -> Ended:
         save = partial(output.save, self._definition, self._state_dir, slot_name(held.spec.slot))
-        with showing_run(self._definition.role), self._capture.attempt(save):
+        shown = showing_run(self._definition.role) if self._definition.in_crontab else nullcontext()
+        with shown, self._capture.attempt(save):
             if self._service is None:
                 return super().run(held)
             with self._service.stoppable():

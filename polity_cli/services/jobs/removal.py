@@ -1,29 +1,28 @@
 """Keeps the removal of a job or service from killing a run. A job that only waits prevents nothing."""
 
-import os
 from collections.abc import Iterable
 from math import inf
 
 from polity_cli.core.consensus.names import composed
 from polity_cli.errors import StillWorking
-from polity_cli.services.jobs.running import runner_of
+from polity_cli.services.jobs.running import runner_of, runs_in_unit
 from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.units import job_lock
 from polity_cli.services.units.managed_service import ManagedService
 
-_ROOT = 0
-"""In a unit, the runner belongs to root, whatever the job's --user."""
-
 
 def check_not_running_in_unit(role: str) -> None:
     """Raise StillWorking if one of the job's systemd units is running its command."""
-    if runner_of(role, _ROOT) is not None:
-        raise _running_error(f"the job {role} is running", _stop_command([JobUnits.of(role)]))
+    units = JobUnits.of(role)
+    if runs_in_unit(units):
+        # After a run that has outlasted its interval, the timer would start the next one at once.
+        stop_command = f"systemctl stop {units.timer} {units.service} {units.manual}"
+        raise _running_error(f"the job {role} is running", stop_command)
 
 
 def check_not_running_from_cron(role: str) -> None:
     """Raise StillWorking if the command of this job from the user's crontab is running on this node."""
-    if (pid := runner_of(role, os.geteuid())) is not None:
+    if (pid := runner_of(role)) is not None:
         raise _running_error(f"the job {role} is running", f"kill {pid}")
 
 
@@ -34,9 +33,7 @@ def check_no_job_runs_with(service: ManagedService, role: str) -> None:
     jobs = [job for units in JobUnits.all() if (job := units.definition())]
     own = [job.role for job in jobs if job.with_service == composed(role)]
     # The lock does not show its holder, whose definition may have changed since the run began.
-    running = (
-        [name for name in own if runner_of(name, _ROOT) is not None] or own or [job.role for job in jobs]
-    )
+    running = [name for name in own if runs_in_unit(JobUnits.of(name))] or own or [job.role for job in jobs]
     raise _running_error(
         f"the job {' or '.join(running)} is running with {role}", _stop_command(map(JobUnits.of, running))
     )

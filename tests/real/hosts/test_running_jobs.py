@@ -60,6 +60,15 @@ def test_a_job_that_waits_for_a_retry_is_removed(host):
     assert host.property("polity-job@flaky", "MainPID") == "0"
 
 
+def test_a_job_that_is_in_its_only_if_is_removed(host):
+    table = "[roles.picky]\nonly_if = 'touch /run/checking; sleep 998; true'\nonly_if_timeout = 300\n"
+    host.install("/run/picky.toml", table)
+    host.do("cat /run/picky.toml >>/etc/polity/polity.toml; polity job add picky --at @yearly true")
+    start_as_its_timer_would(host, "picky")
+    wait_for_file(host, "/run/checking")
+    assert answer(host, "job remove picky")["outcome"] == "removed"
+
+
 def test_a_service_is_not_removed_under_its_job_and_the_hint_stops_that_job(host):
     host.install(f"{UNITS}/db.service", SLEEPS)
     host.do("polity service add db --timeout 60", timeout_s=90)
@@ -71,6 +80,8 @@ def test_a_service_is_not_removed_under_its_job_and_the_hint_stops_that_job(host
     wait_for_file(host, "/run/n/dumps")
 
     hint = refusal(host, "job remove dump")["hint"]
+    assert "polity-job@dump.timer " in hint
+    hint = hint.replace("polity-job@dump.timer ", "")  # removing the service keeps the job
     for option in ("", "--force", "--keep-running"):
         found = refusal(host, f"service remove db {option}")
         assert ("the job dump is running with db" in found["error"], found["hint"]) == (True, hint)
@@ -97,3 +108,15 @@ def test_a_job_in_a_crontab_is_not_removed_either_and_the_hint_stops_it(site_of)
     host.do(as_ops(refused.stderr.split("`")[1]))
     wait_for(lambda: host.run(as_ops("polity job remove slow")).returncode == 0, 60, "the removal")
     assert host.run("pgrep -u ops -fx 'sleep 999'").returncode == 1
+
+    # Nothing stops a runner that waits for a retry, so it has to notice the removal itself.
+    host.do(
+        as_ops("polity job add flaky --at @yearly --retries 1 --retry-delay 30 --shell 'echo >>ran; false'")
+    )
+    host.do(f"sed -i 's/--since=[0-9]*/--since=1/' {HOME}/.local/state/polity/jobs/*/flaky/job.json")
+    host.do(as_ops("setsid -f sh -c 'polity job from-cron flaky; touch exited' >mail 2>&1"))
+    wait_for_file(host, f"{HOME}/ran")
+    wait_for(lambda: host.run(as_ops("polity job remove flaky")).returncode == 0, 60, "the removal")
+    wait_for_file(host, f"{HOME}/exited")
+    assert host.do(f"wc -l <{HOME}/ran").strip() == "1"
+    assert "flaky was removed from this node" in host.do(f"cat {HOME}/mail")
