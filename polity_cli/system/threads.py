@@ -19,7 +19,7 @@ from polity_cli.system.greenlets import run_until_fork
 _LONGEST_EXIT_S = 1.0
 """How long to wait for threads that are about to exit. Those of an open hold or watch never do."""
 _starting: set[object] = set()
-"""Has an entry for each thread that exists, but has not run yet."""
+"""Has an entry for each `start_thread_atomically` whose thread `threading.enumerate` may not list yet."""
 _reserved_signals: set[int] = set()
 
 
@@ -43,11 +43,7 @@ def _run(pid: int, function: Callable[..., object], *args: object) -> None:
 def start_thread(name: str, function: Callable[..., object], *args: object) -> threading.Thread:
     """Call `function` in a new daemon thread. An exception goes to `threading.excepthook`."""
     thread = threading.Thread(target=_run, args=(os.getpid(), function, *args), name=name, daemon=True)
-    try:
-        _starting.add(thread)
-        thread.start()
-    finally:
-        _starting.discard(thread)
+    thread.start()
     return thread
 
 

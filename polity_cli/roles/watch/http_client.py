@@ -138,8 +138,6 @@ def _reason(error: BaseException) -> str:
                 return "its response is not valid HTTP"
             case OSError(args=[str(text)]) if text.startswith(("Tunnel connection", "Could not find")):
                 return text  # the proxy's refusal, or a missing REQUESTS_CA_BUNDLE
-    if isinstance(error, requests.exceptions.SSLError):
-        return "its certificate was rejected: Hostname mismatch"  # some versions of urllib3 compare the names
     return "the URL or the proxy setting is invalid"
 
 
