@@ -133,7 +133,7 @@ def _reason(error: BaseException) -> str:
             case OSError(strerror=str(text)):
                 return text
             case requests.exceptions.InvalidSchema() if "SOCKS" in str(cause):
-                return "the SOCKS proxy in the environment needs the Python package PySocks"
+                return "the SOCKS proxy in the environment needs PySocks, which the Debian package lacks"
             case HTTPException():
                 return "its response is not valid HTTP"
             case OSError(args=[str(text)]) if text.startswith(("Tunnel connection", "Could not find")):

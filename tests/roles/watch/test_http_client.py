@@ -180,5 +180,5 @@ def test_missing_support_for_socks_is_the_reason(send, monkeypatch):
         pytest.skip("PySocks is installed")
     with receiver() as server:
         monkeypatch.setenv("all_proxy", f"socks5://127.0.0.1:{server.port}")
-        with pytest.raises(DeliveryFailed, match="SOCKS proxy in the environment needs"):
+        with pytest.raises(DeliveryFailed, match=r"SOCKS proxy .* needs PySocks, which the Debian package"):
             send(server.url)
