@@ -11,6 +11,7 @@ from polity_cli.cli.common.voter_list_text import counted, describe_voter_set
 from polity_cli.core.consensus.voter_change import VoterChange
 from polity_cli.core.consensus.voter_list import VoterList, VoterSet
 from polity_cli.core.membership import voters
+from polity_cli.core.membership.long_leases import check_can_pass_on_leases
 from polity_cli.core.membership.policy import nodes_of, size_with_spares
 from polity_cli.core.membership.reconcile import nodes_that_left
 from polity_cli.core.membership.voters import VoterListStatus, VoterSetPlan
@@ -150,6 +151,8 @@ def _apply_change(
         return Answer(_data("planned", plan, plan.voter_list, (), invocation.seconds()), _describe_plan(plan))
     session = invocation.session
     retry = invocation.options.wait
+    if not plan.is_empty:
+        check_can_pass_on_leases(session, status.voter_list, invocation.deadline)
     changed = invocation.with_retries(
         lambda: voters.carry_out(
             session, change, status, deadline=invocation.deadline, retry=retry, may_block=may_block

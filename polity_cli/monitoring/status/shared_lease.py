@@ -41,7 +41,8 @@ class SharedLease:
                 "has merged long leases into one lease on all roles"
             )
             hint = (
-                "no command shortens a lease, so keep the holders running until then. To prevent this in "
-                "future, run `polity doctor` on each voter, which shows why it has no direct connections"
+                "no command shortens a lease, so keep the holders running until then. This happens if the "
+                "node that changed the voters had polity 0.13.0, or no direct connections to most of them. "
+                "Check that with `polity doctor` on each voter"
             )
             yield Problem(Level.ERROR, ProblemKind.SHARED_LEASE, None, text, hint)

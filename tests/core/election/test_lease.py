@@ -343,6 +343,27 @@ def test_the_commands_treat_it_as_an_elected_role(cluster):
 
 
 @pytest.mark.slow
+def test_a_change_of_voters_without_an_agent_does_not_merge_long_leases(cluster):
+    nodes = cluster(3, voters="agent")
+    n1, no_agent = nodes["n1"], nodes.add_node(voters="none")
+
+    def lease(*numbers):
+        with Polity(rpc_addr=n1.rpc_addr, state_dir=n1.state_dir) as polity:
+            for number in numbers:
+                polity.run_election(f"report-{number}", lease_s=3600).result()
+
+    lease(0)
+    nodes.wait_converged()
+    ok(ask(no_agent, "voters", "rule", "--percent", "55"))
+    lease(*range(1, 12))
+    refused = no_agent.polity("voters", "rule", "--percent", "60")
+    assert (refused.returncode, "repeat the command on n1" in refused.stderr) == (8, True), refused.stderr
+    ok(ask(no_agent, "voters", "rule", "--percent", "55"))  # this changes nothing
+    assert ok(ask(n1, "voters", "rule", "--percent", "60")).data["outcome"] == "changed"
+    ok(ask(no_agent, "elect", "poller", "--lease", "5"))
+
+
+@pytest.mark.slow
 def test_every_lock_refuses_the_role_until_it_is_forgotten(cluster):
     n1, n2, _ = cluster(3, voters="agent").nodes
 

@@ -177,6 +177,7 @@ def test_a_long_shared_lease_is_an_error_until_it_is_short(cluster):
         "Work is not being done: no role can fail over",
     )
     assert "for another 3 h" in work.problems[0].text
+    assert "the node that changed the voters" in work.problems[0].hint
     cluster.sleep(3 * 3600 - 100)
     assert status.read().work.level is None
 
