@@ -108,8 +108,8 @@ def _note_on_election(invocation: Invocation, seat: str) -> str:
         for role in possible_roles(session.name_of(seat, deadline=deadline)):
             if uses.is_election(session, role, deadline):
                 return (
-                    f"`polity status` fails unless a node takes {role}. To retire the role instead, delete "
-                    f"its cron entries and run `polity forget {shell_word(role)}`"
+                    f"`polity status` fails if no node asks for {role}. To retire the role, delete its "
+                    f"cron entries and run `polity forget {shell_word(role)}`"
                 )
     return ""
 

@@ -61,6 +61,8 @@ def outcome_of(incident: Incident, work: Work) -> str:
     if not role or incident.level != Level.ERROR:
         return ""
     row = find_row(work, role)
+    if row is None and incident.kind == ProblemKind.LEASE_EXPIRED:
+        return f"{role} has been released or forgotten"
     if row is None:
         return f"{role} is no longer a service or a job"
     if isinstance(row, ScheduledJob) and row.state == JobState.DONE and row.last and row.last.node:

@@ -132,6 +132,13 @@ def test_an_expired_lease_is_notified_only_after_one_further_lease(lasts_s, sent
     assert world.show(60) == sent
 
 
+def test_the_end_of_an_election_is_not_called_that_of_a_service():
+    world = World()
+    world.show(60, error("lease_expired", "poller"))
+    assert world.show(60) == ["FAIL", "OK"]
+    assert "OK poller has been released or forgotten" in world.messages[-1].text
+
+
 def test_a_failure_fixed_by_a_retry_is_not_notified():
     world = World()
     world.show(64, FAILED, jobs=backup("failed"), retries=RETRIES)
