@@ -33,6 +33,7 @@ EXCEPTIONS = {
         "cli/roles/log.py:_reason_text",
         "core/operations/user_reasons.py:split_requester",
         "core/consensus/history.py:unhealthy_streak",
+        "core/operations/holder_kinds.py:was_moved_on_request",
         "core/operations/holder_kinds.py:was_won_by_failover",
         "services/maintenance/moved_services.py:_was_released_unstarted",
         "roles/run/acquiring/candidacy.py:_was_abandoned",

@@ -24,7 +24,7 @@ from polity_cli.system.clock import Deadline
 type _Key = tuple[str, Tenure]
 
 
-class _Finding(NamedTuple):
+class _SeatCheck(NamedTuple):
     """What the check of a seat adds to its `SeatFacts`, which describes the fields."""
 
     election_fault: ProblemKind | None = None
@@ -36,7 +36,7 @@ class ElectedRoles:
     """Checks the elected roles. No query is needed while the local ledger shows a live holder's lease."""
 
     def __init__(self) -> None:
-        self._findings: dict[_Key, _Finding] = {}
+        self._findings: dict[_Key, _SeatCheck] = {}
         self._is_kept: dict[_Key, bool] = {}
 
     def with_faults(
@@ -66,7 +66,7 @@ class ElectedRoles:
                 finding = _check_lease(session, facts, seat, now_s, deadline)
                 holder = seat.tenure.holder
                 if not finding.election_fault and holder in silent and holder in ports:
-                    finding = _Finding(ProblemKind.HOLDER_SILENT, finding.lease, ports[holder])
+                    finding = _SeatCheck(ProblemKind.HOLDER_SILENT, finding.lease, ports[holder])
                 if finding.election_fault and seat.is_held:
                     self._is_kept[key] = is_term_of_run(session, *key, deadline)
                 self._findings[key] = finding
@@ -96,9 +96,9 @@ def _seats_to_check(facts: RoleFacts) -> list[SeatFacts]:
 
 def _check_lease(
     session: Session, facts: RoleFacts, seat: SeatFacts, now_s: float, deadline: Deadline
-) -> _Finding:
+) -> _SeatCheck:
     if facts.use is None:
-        return _Finding()
+        return _SeatCheck()
     lease = own_voter.running_lease(session, leases.lease_name(seat.name))
     if lease is None or lease.term != seat.tenure.term:
         lease = leases.read_lease(session, seat.name, deadline)
@@ -106,9 +106,9 @@ def _check_lease(
         # After a recall or a transfer, it is normal for the new holder to wait for one lease.
         is_waiting = seat.is_held and lease.node != seat.tenure.holder
         is_long = is_waiting and lease.left_s > 2 * facts.use.lease_s
-        return _Finding(ProblemKind.LONG_LEASE if is_long else None, lease)
+        return _SeatCheck(ProblemKind.LONG_LEASE if is_long else None, lease)
     has_lapsed = leases.has_lapsed(session, seat.name, seat.tenure, facts.use.lease_s, now_s, deadline)
-    return _Finding(ProblemKind.LEASE_EXPIRED if has_lapsed else None, lease)
+    return _SeatCheck(ProblemKind.LEASE_EXPIRED if has_lapsed else None, lease)
 
 
 def election_problems(facts: RoleFacts) -> Iterator[Problem]:

@@ -31,7 +31,7 @@ class IdleCause(StrEnum):
     """No run has taken a lease since the node got the role."""
 
 
-class _HeldRole:
+class _IdleCandidate:
     """One tenure that may be idle. `cause` is why it is, once two checks have agreed."""
 
     def __init__(self, role: str, tenure: Tenure) -> None:
@@ -59,7 +59,7 @@ class IdleRoles:
         self._now = now
         self._services: Collection[str] = ()
         self._running: Collection[str] = ()
-        self._held: dict[str, _HeldRole] = {}
+        self._held: dict[str, _IdleCandidate] = {}
         """The roles to check, the one that has waited longest first."""
 
     def find(
@@ -93,14 +93,14 @@ class IdleRoles:
         current = {role: tenure for role, tenure in tenures.items() if self._may_be_idle(role, tenure)}
         self._held = {role: held for role, held in self._held.items() if held.tenure == current.get(role)}
         for role, tenure in current.items():
-            self._held.setdefault(role, _HeldRole(role, tenure))
+            self._held.setdefault(role, _IdleCandidate(role, tenure))
 
     def _may_be_idle(self, role: str, tenure: Tenure) -> bool:
         if tenure.kind is HolderKind.NONE:
             return False
         return role in self._services or may_be_held_by_run(tenure) or tenure.is_transferred
 
-    def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_HeldRole, IdleCause]:
+    def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_IdleCandidate, IdleCause]:
         """Forget the roles that are no longer idle, and return those that seem newly idle."""
         possibly_idle = {}
         with suppress(NoQuorum):
@@ -115,7 +115,9 @@ class IdleRoles:
                     possibly_idle[held] = cause
         return possibly_idle
 
-    def _confirm_idle(self, session: Session, possibly_idle: Iterable[_HeldRole], deadline: Deadline) -> None:
+    def _confirm_idle(
+        self, session: Session, possibly_idle: Iterable[_IdleCandidate], deadline: Deadline
+    ) -> None:
         """Record the tenures that are still idle, and still in the same term."""
         with suppress(NoQuorum):
             for held in possibly_idle:
@@ -123,7 +125,7 @@ class IdleRoles:
                 if cause and session.tenure_of(held.role, deadline=deadline).term == held.tenure.term:
                     held.cause = cause
 
-    def _why_idle(self, session: Session, held: _HeldRole, deadline: Deadline) -> IdleCause | None:
+    def _why_idle(self, session: Session, held: _IdleCandidate, deadline: Deadline) -> IdleCause | None:
         role, tenure = held.role, held.tenure
         if role in self._running:
             return None
@@ -142,7 +144,7 @@ class IdleRoles:
         return IdleCause.NO_RUN if self._is_run_overdue(session, held, deadline, may_run=may_run) else None
 
     def _is_run_overdue(
-        self, session: Session, held: _HeldRole, deadline: Deadline, *, may_run: bool
+        self, session: Session, held: _IdleCandidate, deadline: Deadline, *, may_run: bool
     ) -> bool:
         """Return whether a run should have a lease by now. With `may_run`, an earlier one has not expired."""
         began_at = held.log(session, deadline)[0].at
@@ -154,11 +156,11 @@ class IdleRoles:
             return False
         return not wait_for_runs(session, held.role, held.tenure, ended_up_to=0, deadline=deadline).left_s
 
-    def _expects_run(self, session: Session, held: _HeldRole, deadline: Deadline) -> bool:
+    def _expects_run(self, session: Session, held: _IdleCandidate, deadline: Deadline) -> bool:
         return held.role in self._services or bool(was_transferred_from_run(held.log(session, deadline)))
 
 
-def _may_be_starting(held: _HeldRole, cause: IdleCause, unattended: Collection[str]) -> bool:
+def _may_be_starting(held: _IdleCandidate, cause: IdleCause, unattended: Collection[str]) -> bool:
     """Return whether a run may be in the process of acquiring a role that seems idle."""
     # A run that has marked its tenure as leased is no longer in the queue, even if it has no lease yet.
     return held.role not in unattended or (held.tenure.kind.expires and cause is IdleCause.NO_RUN)
