@@ -6,8 +6,8 @@ import shlex
 
 import pytest
 
+from tests.real.hosts.election_guide import install, set_up
 from tests.real.hosts.hosts import wait_for
-from tests.real.hosts.test_election_guide import install, set_up
 from tests.real.hosts.users_serf import HOME, SERF_ENV, as_ops, start_serf
 
 POLL = "polity job add poller --at '* * * * *' --env TOKEN=s3cret -- ~/bin/poll '100%'"

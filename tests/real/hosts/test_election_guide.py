@@ -9,40 +9,12 @@ import time
 
 import pytest
 
+from tests.real.hosts.election_guide import GUIDE, RECORD_CALL, install, set_up
 from tests.real.hosts.hosts import on_all, wait_for
 from tests.real.hosts.machine import ROOT
 from tests.real.hosts.tutorial import steps, without_time
-from tests.real.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
+from tests.real.hosts.users_serf import HOME, as_ops, start_serf
 from tests.support.pages import blocks
-
-GUIDE = "docs/guides/elections.md"
-_RECORD_CALL = '#!/bin/sh\necho "$(hostname)" "$@" >>"/run/shared/${0##*/}"\n'
-
-
-def install(host):
-    """Give ops the guide's files, and stand-ins for the reader's own scripts."""
-    runbook = blocks("guides/elections", "sh")[-1]
-    add_user(host)
-    host.do(as_ops("mkdir -p .local/bin; ln -s /opt/polity/bin/polity .local/bin/"))
-    host.do("rm /usr/local/bin/polity; rm -f /usr/sbin/sendmail; chmod 777 /run/shared")
-    host.install("/usr/sbin/sendmail", "#!/bin/sh\ncat >>/run/shared/mail\n", mode=0o755)
-    files = {
-        "runbook": runbook,
-        "promote": _RECORD_CALL,
-        "send-report": _RECORD_CALL,
-        "poll-queue": _RECORD_CALL,
-        "update-dns": _RECORD_CALL,
-    }
-    for name, text in files.items():
-        host.install(f"{HOME}/bin/{name}", text, mode=0o755)
-    host.do("systemctl enable --now cron")
-
-
-def set_up(site):
-    """Only this shell has Serf's address and token."""
-    for name, command, shown in steps(GUIDE, "Setting up"):
-        output = site[name].do(as_ops(f"{SERF_ENV} {command}"))
-        assert shown[1] in output.splitlines()
 
 
 def calls(site, script):
@@ -174,7 +146,7 @@ def test_the_timer_does_not_overlap_a_slow_run_and_fails_without_a_quorum(site_o
             host.install(unit.splitlines()[0].removeprefix("# "), unit)
     set_up(site)
     db1.do(as_ops("polity voters --ready --wait --timeout 50"))
-    db1.install(f"{HOME}/bin/send-report", f"{_RECORD_CALL}exec sleep 600\n", mode=0o755)
+    db1.install(f"{HOME}/bin/send-report", f"{RECORD_CALL}exec sleep 600\n", mode=0o755)
     db1.do("systemctl daemon-reload; systemctl start --no-block report.service")
     wait_for(lambda: calls(site, "send-report"), 60, "the slow run")
 
