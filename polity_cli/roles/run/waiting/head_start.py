@@ -1,5 +1,8 @@
 """Keeps a scheduled job on the node that ran it last, by making the other nodes wait for a few seconds.
 
+After a failed run, its node waits instead. Otherwise the node whose cron is earliest would keep a job that
+always fails there.
+
 This is only a preference. The election still decides who runs a slot, so whatever cannot be found out in time
 simply ends the wait.
 """
@@ -26,14 +29,14 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
 _POLL_S = 1.0
-"""How often to read the queue, because nothing announces that the last node has joined it.
+"""How often to read the queue, because nothing announces that a favoured node has joined it.
 
 That node leaves at least two seconds to better priorities (`Seats.await_better_priorities`).
 """
 
 
 class HeadStart:
-    """Delays the first request of one run if another node ran the job last."""
+    """Delays the first request of one run if another node should have the first chance."""
 
     def __init__(self, spec: RunSpec, client: Client, stop: Stop, limit: WaitLimit) -> None:
         self._client = client
@@ -42,7 +45,7 @@ class HeadStart:
         self._is_pending = _is_scheduled(spec)
 
     def give(self, session: Session, spec: RunSpec, priority: int) -> None:
-        """Wait until the last node has the role, or has had its chance. Raises SerfError, LedgerError."""
+        """Wait until a favoured node has the role, or has had its chance. Raises SerfError, LedgerError."""
         if not self._is_pending:
             return
         self._is_pending = False
@@ -55,9 +58,9 @@ class HeadStart:
             current, last = _from_ledger(session, spec, deadline) or self._from_quorum(
                 session, spec, deadline
             )
-            if node := _favoured_node(session, last):
-                logger.debug("%s: giving %s a head start, because it ran the job last", spec.role, node)
-                self._wait(session, spec, current, node, priority, deadline)
+            if favoured := _favoured(session, last):
+                logger.debug("%s: giving %s a head start", spec.role, favoured)
+                self._wait(session, spec, current, priority, deadline)
 
     def _from_quorum(
         self, session: Session, spec: RunSpec, deadline: Deadline
@@ -72,16 +75,16 @@ class HeadStart:
         return current, runs[0].settled_by(current)
 
     def _wait(
-        self, session: Session, spec: RunSpec, before: Tenure, node: str, priority: int, deadline: Deadline
+        self, session: Session, spec: RunSpec, before: Tenure, priority: int, deadline: Deadline
     ) -> None:
-        """Wait until the role is won, `node` turns out to have a worse priority, or the deadline passes."""
+        """Wait until the role is won, a node with a worse priority asks for it, or the deadline passes."""
         with closing(self._client.follow(session.node, [spec.role], self._stop)) as follower:
             while deadline.left_s() and not self._stop.is_set():
                 has_changed = follower.wait(min(_POLL_S, deadline.left_s()))
                 # Only a run with --wait joins the queue, or has a priority.
                 if deadline.left_s() and (has_changed or spec.wait):
                     queue = queue_of(session, spec.role, deadline=deadline)
-                    if queue is None or _is_won(spec, before, queue) or _outranks(priority, node, queue):
+                    if queue is None or _is_won(spec, before, queue) or _outranks(priority, queue):
                         return
 
 
@@ -120,12 +123,15 @@ def _slot_before(slot: Slot) -> str:
     return latest_slots(slot.line, 2, time_of(slot.name).astimezone(cron_zone()))[1]
 
 
-def _favoured_node(session: Session, last: SlotRun | None) -> str | None:
-    """Return the node of the last run, if it is another node that is likely to run the job well again."""
-    if last is None or last.node is None or last.node == session.node or not last.is_good:
+def _favoured(session: Session, last: SlotRun | None) -> str | None:
+    """Describe who is more likely than this node to run the job well, or return None if nobody is."""
+    if last is None or last.node is None:
         return None
-    is_alive = session.status_of([last.node]).get(last.node) == MemberStatus.ALIVE
-    return last.node if is_alive else None
+    if last.node == session.node:
+        return None if last.is_good else "the other nodes"
+    if last.is_good and session.status_of([last.node]).get(last.node) == MemberStatus.ALIVE:
+        return last.node
+    return None
 
 
 def _is_won(spec: RunSpec, before: Tenure, queue: RoleQueue) -> bool:
@@ -134,5 +140,5 @@ def _is_won(spec: RunSpec, before: Tenure, queue: RoleQueue) -> bool:
     return spec.ends_in(queue.tenure) or (has_new_holder and not spec.wait)
 
 
-def _outranks(priority: int, node: str, queue: RoleQueue) -> bool:
-    return any(place.node == node and priority < place.priority for place in queue.places)
+def _outranks(priority: int, queue: RoleQueue) -> bool:
+    return any(priority < place.priority for place in queue.places)

@@ -149,6 +149,25 @@ def test_a_node_whose_run_failed_gets_no_head_start(play):
     assert after_s < AT_ONCE_S
 
 
+def with_an_early_failing_node(play, wait=True, **options):
+    later = (minute(number, "0", "1", wait=wait) for number in (1, 2))
+    return nodes_of(play(minute(0, "0"), *later, failing=["n0"], **options))
+
+
+@pytest.mark.parametrize("wait", [False, True])
+def test_the_job_leaves_a_failing_node_that_always_asks_first(play, wait):
+    assert with_an_early_failing_node(play, wait) == "n0 n1 n1"
+
+
+def test_a_failing_node_with_a_better_priority_keeps_the_job(play):
+    assert with_an_early_failing_node(play, priorities={"n0": 0, "n1": 1}) == "n0 n0 n0"
+
+
+def test_a_failing_node_runs_the_job_again_if_no_other_node_asks(play):
+    starts = play(minute(0, "0"), minute(1, "0"), failing=["n0"])
+    assert starts[1].after_s < HEAD_START_S + AT_ONCE_S
+
+
 @pytest.mark.parametrize(
     "interruption", [[Incident(5, "n0", Kind.KILL_RUNNER)], off("n0", 5, 10)], ids=["kill", "reboot"]
 )
@@ -215,7 +234,7 @@ def test_with_wait_the_job_stays_although_its_previous_run_is_active(play):
 
 
 def test_an_injected_bug_that_gives_no_head_start_is_found(play, monkeypatch):
-    monkeypatch.setattr(head_start, "_favoured_node", lambda *_: None)
+    monkeypatch.setattr(head_start, "_favoured", lambda *_: None)
     assert with_a_late_last_node(play) != "n0 n0 n0"
 
 
