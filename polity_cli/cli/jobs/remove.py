@@ -40,7 +40,7 @@ def _remove_units(invocation: Invocation, role: str, *, dry_run: bool) -> Answer
     changes = install.plan_removal(units)
     data = {"role": role, "files": changes.paths, "retired": False}
     if not changes.paths and units.removed_definition() is None:
-        scheduler.check_not_of_other_user(role)
+        scheduler.check_not_of_other_user(role, invocation.settings)
         return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
     check_not_running_in_unit(role)
     if dry_run:

@@ -25,7 +25,7 @@ def carry_out(invocation: Invocation, role: str) -> int:
     """Run the job, and return its exit code. Raises PolityError."""
     job = stored_job(role)
     if job is None:
-        scheduler.check_not_of_other_user(role)
+        scheduler.check_not_of_other_user(role, invocation.settings)
         raise BadInput(
             f"the job {role} was not added on this node",
             hint="run `polity job list` to see which nodes have it. To repeat a `polity run --slot`, run its "

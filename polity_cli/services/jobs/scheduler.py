@@ -3,7 +3,6 @@
 import os
 from collections.abc import Callable
 from datetime import UTC
-from glob import glob
 
 from polity_cli.core.config.agent_records import INSTALLED, read_record, record_path
 from polity_cli.core.config.settings import Settings
@@ -19,9 +18,6 @@ from polity_cli.services.jobs.job_file import JobFile
 from polity_cli.services.jobs.stored import stored_job
 from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
-
-_SPOOLS = "/var/spool/cron/crontabs", "/var/spool/cron"
-"""The directories with a file for each user who has a crontab, on Debian and on Red Hat."""
 
 
 def uses_crontab(settings: Settings) -> bool:
@@ -45,35 +41,36 @@ def check_for_units(job: JobDefinition, settings: Settings, *, dry_run: bool) ->
             f"{job.role} is already a job in root's crontab on this node",
             hint=f"to let systemd start it instead, first run `polity job remove {shell_word(job.role)}`",
         )
-    check_not_of_other_user(job.role)
+    check_not_of_other_user(job.role, settings)
 
 
 def _not_allowed_error(settings: Settings) -> Unfit:
-    uid = _agent_uid(settings)
-    if uid is None:
+    user = _other_agent_user(settings)
+    if user is None:
         return Unfit(
             "only root and the user of `polity agent` can add a job, and no agent is running for Serf at "
             f"{settings.rpc_addr}",
             hint="run `polity agent --install` first, or use sudo",
         )
-    if uid == 0:
+    if user == "root":
         return Unfit("only root can add a job on this node", hint="run it with sudo")
-    user = account_name(uid) or uid
     return Unfit(
         f"only root and {user}, who runs `polity agent`, can add a job on this node",
         hint="run it with sudo, or put `polity run --slot` into your own crontab",
     )
 
 
-def check_not_of_other_user(role: str) -> None:
-    """Raise Unfit if this node has the job only in another user's crontab. Only root can tell."""
-    if stored_job(role) is not None:
+def check_not_of_other_user(role: str, settings: Settings) -> None:
+    """Raise Unfit if this node has the job only in the crontab of the agent's user. Only root can tell.
+
+    No other home directory is read: its owner could block a name, and its file server could hang.
+    """
+    if stored_job(role) is not None or not (user := _other_agent_user(settings)):
         return
-    for user in (user for folder in _SPOOLS for user in glob("*", root_dir=folder)):
-        if JobFile.of(role, os.path.expanduser(f"~{user}")).exists() and user != account_name(os.geteuid()):
-            raise Unfit(
-                f"{role} is a job in the crontab of {user} on this node", hint=f"run this command as {user}"
-            )
+    if JobFile.of(role, os.path.expanduser(f"~{user}")).exists():
+        raise Unfit(
+            f"{role} is a job in the crontab of {user} on this node", hint=f"run this command as {user}"
+        )
 
 
 def check_for_crontab(job: JobDefinition, settings: Settings, warn: Callable[[str], object]) -> None:
@@ -84,7 +81,7 @@ def check_for_crontab(job: JobDefinition, settings: Settings, warn: Callable[[st
             f"{job.role} is already one of root's jobs on this node, with a systemd timer",
             hint="choose another name, or change that job with sudo",
         )
-    check_not_of_other_user(job.role)
+    check_not_of_other_user(job.role, settings)
     try:
         read_crontab()
     except CronUnavailable as error:
@@ -94,10 +91,10 @@ def check_for_crontab(job: JobDefinition, settings: Settings, warn: Callable[[st
         ) from None
     if not is_cron_running():
         warn("cron is not running, so this node will not run the job until you start cron")
-    if (uid := _agent_uid(settings)) not in (None, os.geteuid()):
+    if user := _other_agent_user(settings):
         warn(
-            f"`polity agent` runs as {account_name(uid) or uid} and cannot read root's jobs. Other nodes "
-            "will list this job only once it has run, and cannot show its output"
+            f"`polity agent` runs as {user} and cannot read root's jobs. Other nodes will list this job only "
+            "once it has run, and cannot show its output"
         )
 
 
@@ -115,6 +112,14 @@ def _check_options(job: JobDefinition) -> None:
             f"a job in a crontab runs in this machine's time zone, and not in {job.schedule.zone}",
             hint="omit --time-zone, or change the machine's time zone",
         )
+
+
+def _other_agent_user(settings: Settings) -> str | None:
+    """Return the name of the agent's user, or None if there is no agent or it is this user's."""
+    uid = _agent_uid(settings)
+    if uid is None or uid == os.geteuid():
+        return None
+    return account_name(uid) or str(uid)
 
 
 def _agent_uid(settings: Settings) -> int | None:

@@ -45,7 +45,7 @@ def test_a_user_replaces_an_election_with_a_job_and_operates_it_without_root(sit
         assert "this entry in your crontab starts it" in host.do(as_ops(POLL))
         host.do(as_ops(FAIL))
     assert "--shell '~/bin/PROGRAM'" in ops(db3, POLL.replace("~/bin/poll", "/bin/echo"))[1]
-    assert "in the crontab of ops" in db1.run("/opt/polity/bin/polity job remove poller").stderr
+    assert "in the crontab of ops" in db1.run(f"{SERF_ENV} /opt/polity/bin/polity job remove poller").stderr
     stranger = db1.run(f"{SERF_ENV} setpriv --reuid=nobody env HOME=/ /opt/polity/bin/{FAIL}")
     assert "only root and ops" in stranger.stderr
 

@@ -134,6 +134,37 @@ def test_a_name_that_the_other_scheduler_has_is_refused(tmp_path, monkeypatch):
     assert "already a job in root's crontab" in add()["error"]
 
 
+@pytest.fixture
+def as_root_beside_nobody(tmp_path, monkeypatch):
+    """Makes the test root, on a node where the user nobody has the job `poller`."""
+    expanduser = os.path.expanduser
+    monkeypatch.setattr(
+        os.path, "expanduser", lambda path: expanduser(path.replace("~nobody", str(tmp_path)))
+    )
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    path = Path(JobFile("poller", str(tmp_path)).path)
+    path.parent.mkdir(parents=True)
+    path.touch()
+
+
+@pytest.mark.usefixtures("as_root_beside_nobody")
+def test_root_is_told_about_the_jobs_of_the_agents_user(monkeypatch):
+    monkeypatch.setattr(scheduler, "ask_presence", lambda _: RunningAgent(uid=NOBODY))
+    for answer in (add(), polity("job", "run", "poller"), polity("job", "remove", "poller")):
+        assert answer["hint"] == "run this command as nobody"
+    answer = add(role="other")
+    assert answer["outcome"] == "added"
+    assert "runs as nobody and cannot read root's jobs" in answer["stderr"]
+
+
+@pytest.mark.usefixtures("as_root_beside_nobody")
+def test_the_files_of_any_other_user_do_not_affect_root():
+    assert polity("job", "remove", "poller")["outcome"] == "not_added"
+    answer = add()
+    assert answer["outcome"] == "added"
+    assert "cannot read" not in answer["stderr"]
+
+
 def test_only_the_agents_user_has_a_crontab_job_and_it_takes_no_user_option(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: NOBODY)
     assert add("--user", "root", "true")["hint"] == "omit --user"
