@@ -56,4 +56,6 @@ def _row(job: ListedJob) -> tuple[str, ...]:
 def _command(job: ListedJob) -> str:
     if job.argv is not None:
         return shell_line(job.argv)
-    return "(not on this node)" if job.is_added else "(started by `polity run`)"
+    if not job.is_added:
+        return "(started by `polity run`)"
+    return "(added by another user)" if job.is_on_this_node else "(not on this node)"

@@ -36,8 +36,9 @@ class ListedJob(NamedTuple):
     is_added: bool
     next_time: datetime | None
     nodes: list[str]
+    is_on_this_node: bool
     argv: tuple[str, ...] | None
-    """The command, which is known only if this node is among the `nodes`."""
+    """The command, which is known only if the job is on this node, and not in another user's crontab."""
     problems: dict[str, str]
     """The job's problem on each node that reports one."""
     catches_up: bool
@@ -92,6 +93,7 @@ def _listed_job(variant: _Variant, failures: Mapping[str, str], own_node: str) -
         variant.is_added,
         _next_time(variant.schedule),
         nodes=list(failures),
+        is_on_this_node=own_node in failures,
         argv=None if own is None else own.argv,
         problems={node: failure for node, failure in failures.items() if failure},
         catches_up=variant.catches_up,

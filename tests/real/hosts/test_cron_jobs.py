@@ -53,7 +53,9 @@ def test_a_user_replaces_an_election_with_a_job_and_operates_it_without_root(sit
     wait_for(lambda: mail.exists() and "no luck" in mail.read_text(), 150, "the mail of the failed run")
     assert "polity: failing exited with status 7; its last output was:\nno luck\n" in mail.read_text()
     wait_for(lambda: "polled 100% s3cret \nnoise" in ops(db3, "polity job logs poller")[1], 60, "the output")
-    assert re.search(r"poller .* db1, db2 ", db3.do(as_ops("polity job list")))
+    assert re.search(r"poller .* db1, db2 .*not on this node", db3.do(as_ops("polity job list")))
+    roots_list = db1.do(f"{SERF_ENV} POLITY_RPC_USER=ops /opt/polity/bin/polity job list")
+    assert re.search("poller .*added by another user", roots_list)
     status = ops(db3, "polity status")[1]
     assert "`polity job logs failing`" in status
     assert "`polity job run failing`" in status
