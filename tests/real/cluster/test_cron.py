@@ -122,7 +122,8 @@ def test_the_two_jobs_in_the_manual_run_in_sequence_and_each_shows_its_result(cl
     os.mkfifo(busy)
     runs = []
     with ExitStack() as stack:
-        for (role, _, _, _, _, *lock, name), code in zip(lines, (7, OK), strict=True):
+        for (role, *options), code in zip(lines, (7, OK), strict=True):
+            *lock, name = options[options.index("--") + 2 :]
             work = f"echo {name} >>{done}; read end <{busy}; echo end >>{done}; exit {code}"
             command = (sys.executable, "-m", "polity_cli", *lock, "/bin/sh", "-c", work)
             words = (role, *minutes_ago(1), "--conflict-exit-code", "0", "--", *command)
