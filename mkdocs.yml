@@ -86,6 +86,7 @@ nav:
       - reference/serf-rpc.md
       - reference/compatibility.md
       - changelog.md
+      - upgrading-older.md
       - licence.md
   - Internals:
       - internals/protocol.md

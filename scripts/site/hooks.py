@@ -16,6 +16,7 @@ DOCS = ROOT / "docs"
 SOURCES = {
     "index.md": ROOT / "README.md",
     "changelog.md": ROOT / "CHANGELOG.md",
+    "upgrading-older.md": ROOT / "UPGRADING-OLDER.md",
     "contributing.md": ROOT / "CONTRIBUTING.md",
     "licence.md": ROOT / "LICENSE",
     "tests.md": ROOT / "tests/README.md",
