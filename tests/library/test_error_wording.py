@@ -58,8 +58,10 @@ ONLY_COMMANDS = {
             f"monitoring/status/{name}.py"
             for name in (
                 "definition_problems",
+                "elections",
                 "holder_problems",
                 "job_problems",
+                "jobs_with_services",
                 "work",
             )
         ),
@@ -73,6 +75,7 @@ ONLY_COMMANDS = {
     "core/voter/ledger_files.py:check_not_remote": "only a rescue opens another node's ledger",
     "core/wire/accounts.py:": "the options of usermod and groupmod",
     "core/wire/report.py:": "the names of the options that the status compares",
+    "core/wire/report.py:with_short_variable_hashes": "the name of an option in a report",
     "…--slot and cron differ": "a block has no cron line",
 }
 """Files, functions and (after `…`) texts that the library imports, with the reason why they may stay."""
