@@ -114,10 +114,7 @@ def a_probe_inherits_the_wait_of_the_previous_request(patch):
     _edit(patch, DirectNetwork, "forget", "self._deadline_s = -inf", "pass")
 
 
-@bug(
-    SlowAgents("SA3", scenarios.an_agent_hangs_just_before_a_probe),
-    SlowAgents("SA3", scenarios.a_late_agent_answers_earlier_requests_during_a_probe),
-)
+@bug(SlowAgents("SA3", scenarios.an_agent_hangs_just_before_a_probe))
 def a_late_reply_shows_that_a_probe_has_left_the_node(patch):
     patch.setattr(DirectNetwork, "_is_leftover", lambda *_: False)
 

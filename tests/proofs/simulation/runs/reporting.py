@@ -73,7 +73,8 @@ class Reporting:
             for node in sorted(self.boards.keys() & set(nodes)):
                 self._environment.machines.answering = node
                 topics = self.boards[node].topics | halt_topics(self._environment.settings(node), node)
-                answers.append((node, decode(encode(topics[body["topic"]].answer(body)))))
+                if topic := topics.get(body["topic"]):  # an agent does not answer about any other
+                    answers.append((node, decode(encode(topic.answer(body)))))
 
         self._net.call_at(self._net.now_s + _WAY_S, answer)
         back_s = self._net.now_s + 2 * _WAY_S
