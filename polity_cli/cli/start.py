@@ -13,8 +13,6 @@ import sys
 from polity_cli.cli import main as command_line
 
 _READERS = ("doctor", "export", "log", "members", "metrics", "roles", "serf-config", "slots", "status", "who")
-_GROUPS = ("job", "notify", "service", "voters")
-_HELP = ("--help", "-h")
 _UNLIMITED_WAITS = ("--wait", "--watch")
 """With these options, a command can outlive an upgrade."""
 
@@ -35,9 +33,7 @@ def only_reads(args: list[str]) -> bool:
         case [] | ["--help" | "-h" | "help" | "--version" | "version", *_]:
             return True
         # Further on, the option could be the value of another one, or belong to the command of a lock.
-        case [_, option] if option in _HELP:
-            return True
-        case [group, _, option] if group in _GROUPS and option in _HELP:
+        case [_, "--help" | "-h"] | ["job" | "notify" | "service" | "voters", _, "--help" | "-h"]:
             return True
         case ["job", "list" | "logs", *_] | ["service", "list", *_]:
             return True

@@ -5,6 +5,7 @@ tenures.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import batched
 from typing import Any, NamedTuple
 
 from polity_cli.core.consensus import horizon, log_copy
@@ -137,9 +138,7 @@ def known_among(db: LedgerDb, roles: Collection[str]) -> set[str]:
 
 
 def _rows_of(db: LedgerDb, columns: str, roles: Collection[str]) -> Iterator[tuple[Any, ...]]:
-    names = tuple(roles)
-    for at in range(0, len(names), _ROLES_PER_STATEMENT):
-        batch = names[at : at + _ROLES_PER_STATEMENT]
+    for batch in batched(roles, _ROLES_PER_STATEMENT, strict=False):
         yield from db.execute(
             f"SELECT {columns} FROM register WHERE role IN ({', '.join('?' * len(batch))})", batch
         )
