@@ -60,17 +60,18 @@ def test_the_hook_votes_as_the_user_of_serf(host):
 
 
 @pytest.mark.slow
-def test_a_generated_cron_line_reaches_the_users_serf(host):
+def test_a_job_in_a_crontab_reaches_the_users_serf(host):
     host.do("rmdir /run/systemd/system")  # polity then finds no systemd
-    add = "polity job add backup --at '* * * * *' -- echo ran"
+    add = "polity job add backup --at @yearly -- echo ran"
     assert "does not inherit SERF_RPC_AUTH" in host.run(as_ops(f"{SERF_ENV} {add}")).stderr
     host.install(f"{HOME}/.config/polity/token", TOKEN)
     host.install(f"{HOME}/.config/polity/polity.toml", f'rpc_addr = "{RPC_ADDR}"\nrpc_auth_file = "token"')
     host.do(
         as_ops("setsid -f polity agent --vote >agent.log 2>&1; polity found --expect 1 --wait --timeout 50")
     )
-    # The line does not run as root, because it reads a configuration file that belongs to ops.
-    assert host.do(as_ops(host.run(as_ops(add)).stdout.partition(" ops ")[2])) == "ran\n"
+    host.do(as_ops(add))
+    assert "job from-cron backup" in host.do(as_ops("crontab -l"))
+    assert host.do(as_ops("polity job run backup")) == "ran\n"
 
 
 @pytest.mark.slow
