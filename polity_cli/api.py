@@ -163,9 +163,6 @@ class Polity:
 
         Args:
             vote: Pass False to connect without voting.
-
-        Raises:
-            BadConfiguration: The program would vote, but runs in uWSGI with threads disabled.
         """
         if vote:
             uwsgi.check_background_work("the voter of Polity.connect(vote=True)", logger.warning)
@@ -352,9 +349,6 @@ class Polity:
 
         Returns:
             The `Standby`. The call returns immediately, even while Serf is down.
-
-        Raises:
-            BadConfiguration: The program runs in uWSGI with threads disabled.
         """
         uwsgi.check_background_work(f"the standby for {role}", self.log.warning)
         hold = partial(

@@ -392,7 +392,7 @@ class Hold:
             hint=hints[0] if hints else "wait longer, or see `polity doctor`",
         )
         self._begin_release(None)
-        if uwsgi.pauses_threads() or uwsgi.will_fork():  # a paused thread would keep its place, or the role
+        if uwsgi.will_fork():  # no thread may outlast this call, because a fork would hang beside it
             self._release(None, RELEASE_S)
         with suppress(PolityError), library_errors():
             raise why

@@ -1,4 +1,4 @@
-"""Supports running inside uWSGI, which forks its workers from C and may disable threads.
+"""Supports running inside uWSGI, which forks its workers from C.
 
 Everything is read from the `uwsgi` module, which the server creates before it loads the application.
 """
@@ -7,11 +7,6 @@ import os
 import sys
 from collections.abc import Callable
 from typing import Any
-
-from polity_cli.errors import BadConfiguration
-
-_EVENT_LOOPS = (b"asyncio", b"gevent", b"tornado")
-"""These loops of uWSGI wait for requests in Python, so other threads and greenlets run in the meantime."""
 
 _own_hook: Callable[[], None] | None = None
 
@@ -31,27 +26,8 @@ def will_fork() -> bool:
     return bool(master_pid == os.getpid() if master_pid else server.numproc > 1)
 
 
-def pauses_threads() -> bool:
-    """Return whether background threads stand still while this process waits for a request.
-
-    Without threads, uWSGI keeps the GIL during that wait. `has_threads` covers `--enable-threads`, the
-    options that imply it, and versions from 2.0.27, which always enable threads. `uwsgi.opt` would show only
-    the options that were given.
-    """
-    server = _server()
-    if server is None or server.has_threads or server.mule_id():  # a mule runs a script, not requests
-        return False
-    return will_fork() or os.fsencode(server.loop or "") not in _EVENT_LOOPS
-
-
 def check_background_work(what: str, warn: Callable[[str], object]) -> None:
-    """Raise BadConfiguration if `what` could not run between requests. Warn if it starts before the fork."""
-    if pauses_threads():
-        # uWSGI's log shows only the message, so it includes the option.
-        raise BadConfiguration(
-            f"{what} must run between requests, but uWSGI was started without --enable-threads",
-            hint="add `enable-threads = true` to uWSGI's configuration",
-        )
+    """Warn if `what` starts before the fork."""
     if will_fork():
         warn(
             f"{what} was created before uWSGI forks, so the workers will not run it, and a new worker can "

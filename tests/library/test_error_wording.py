@@ -69,7 +69,6 @@ ONLY_COMMANDS = {
     ),
     "monitoring/status/node_problems.py:no_token": "an option of `polity init` and `polity join`",
     "system/systemd.py": "the options of systemctl and journalctl",
-    "system/uwsgi.py:check_background_work": "an option of uWSGI",
     "testing/agents.py:_start": "an option of `polity found`, which it runs",
     "core/voter/identity.py:hint": "the options of `polity join`",
     "core/voter/ledger_files.py:check_not_remote": "only a rescue opens another node's ledger",

@@ -134,9 +134,9 @@ class Dialer:
     def in_background(self, name: str, work: Callable[[], object]) -> None:
         """Run optional work in a new thread, or skip it if no thread can be started.
 
-        Where uWSGI could pause that thread or fork while it has the ledger locked, the caller does the work.
+        Where uWSGI could fork while that thread has the ledger locked, the caller does the work.
         """
-        if uwsgi.pauses_threads() or uwsgi.will_fork():
+        if uwsgi.will_fork():
             work()
             return
         with suppress(RuntimeError):

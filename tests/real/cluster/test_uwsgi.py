@@ -1,11 +1,9 @@
-"""The library in uWSGI, which forks without Python's hooks, and by default has no threads before 2.0.27."""
+"""The library in uWSGI, which forks without Python's hooks."""
 
 import os
-import shutil
 import signal
 import socket
-import subprocess
-import sysconfig
+import sys
 import tempfile
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -19,12 +17,11 @@ from polity_cli.devcluster import wait_for
 from polity_cli.devcluster.children import Children
 from tests.real.cluster.commands import bootstrapped
 from tests.support.needs import demand
-from tests.support.releases import ROOT
 
 pytestmark = pytest.mark.slow
 
 APP = Path(__file__).with_name("uwsgi_app.py")
-THREADS = "--enable-threads"
+UWSGI = Path(sys.prefix, "bin/uwsgi")
 REPLACE_HOOK = "\nimport uwsgi; uwsgi.post_fork_hook = lambda: None"
 """This is what importing `uwsgidecorators` does."""
 _LIMIT_S = 60
@@ -33,16 +30,16 @@ _LIMIT_S = 60
 class Uwsgi:
     """A server on n1."""
 
-    def __init__(self, node, role, folder, children, home):
-        self._node, self._role, self._children, self._home = node, role, children, home
+    def __init__(self, node, role, folder, children):
+        self._node, self._role, self._children = node, role, children
         self._address, self.log = str(folder / "socket"), folder / "log"
         self.log.touch()
 
     def start(self, *options, load=""):
-        argv = ["uwsgi_python3", "--need-app", "--http-socket", self._address, "--wsgi-file", str(APP)]
+        argv = [UWSGI, "--need-app", "--http-socket", self._address, "--wsgi-file", str(APP)]
         env = self._node.env | {"TEST_LOAD": load, "TEST_ROLE": self._role}
         with self.log.open("a") as log:
-            self._children.spawn([*argv, "-H", self._home, *options], env=env, stdout=log, stderr=log)
+            self._children.spawn([*argv, *options], env=env, stdout=log, stderr=log)
         wait_for(lambda: "spawned uWSGI worker" in self.log.read_text(), _LIMIT_S, "uWSGI to start")
 
     def run(self, code):
@@ -54,19 +51,9 @@ class Uwsgi:
             return b"".join(iter(lambda: connection.recv(4096), b"")).decode().partition("\r\n\r\n")[2]
 
 
-@pytest.fixture(scope="module")
-def home(tmp_path_factory):
-    """An environment for the system's Python, which uWSGI embeds. It borrows the libraries of the tests."""
-    folder = tmp_path_factory.mktemp("home")
-    subprocess.run(["/usr/bin/python3", "-m", "venv", "--without-pip", folder], check=True)
-    (packages,) = folder.glob("lib/python*/site-packages")
-    (packages / "polity.pth").write_text(f"{ROOT}\n{sysconfig.get_path('purelib')}\n")
-    return str(folder)
-
-
 @pytest.fixture
 def nodes(shared_cluster):
-    demand(None if shutil.which("uwsgi_python3") else "there is no uWSGI; `scripts/setup --all` installs it")
+    demand(None if UWSGI.exists() else "there is no uWSGI; `scripts/setup --all` installs it")
     return bootstrapped(shared_cluster(3, voters="agent"), "--min-votes", "2")
 
 
@@ -76,9 +63,9 @@ def role():
 
 
 @pytest.fixture
-def server(nodes, role, home):
+def server(nodes, role):
     with tempfile.TemporaryDirectory() as folder, closing(Children()) as children:  # short, for the socket
-        server = Uwsgi(nodes["n1"], role, Path(folder), children, home)
+        server = Uwsgi(nodes["n1"], role, Path(folder), children)
         yield server
         print(server.log.read_text())
 
@@ -89,22 +76,15 @@ def other(nodes):
         yield polity
 
 
-@pytest.fixture
-def without_threads(nodes):
-    version = subprocess.check_output(["uwsgi_python3", "--version"], text=True).partition("-")[0]
-    if tuple(map(int, version.split("."))) >= (2, 0, 27):
-        pytest.skip("this version of uWSGI always enables threads")
-
-
 @pytest.mark.parametrize(
     ("options", "hook"),
     [
-        (["--master", THREADS], ""),
+        (["--master"], ""),
         (["--master", "--threads", "2"], REPLACE_HOOK),
-        (["--master", THREADS, "--py-call-osafterfork"], ""),
+        (["--master", "--py-call-uwsgi-fork-hooks"], ""),
         ([], ""),
     ],
-    ids=["default", "hook-replaced", "only-the-child-hook", "no-master"],
+    ids=["default", "hook-replaced", "pythons-hooks", "no-master"],
 )
 def test_workers_take_locks_at_once_after_the_parent_has_taken_one(server, options, hook):
     server.start("--processes", "4", *options, load=f"with polity.hold(role): pass{hook}")
@@ -126,7 +106,7 @@ def test_workers_take_locks_at_once_after_the_parent_has_taken_one(server, optio
 )
 def test_a_worker_inherits_no_role_connection_or_watch(server, other, role, hook, code, expected):
     load = "held, serf, watch = polity.hold(role).acquire(), polity.serf, polity.watch(role)"
-    server.start("--master", THREADS, load=f"{load}\nimport time; time.sleep(1){hook}")
+    server.start("--master", load=f"{load}\nimport time; time.sleep(1){hook}")
     tenure = other.tenure(role)
     assert server.run(code) == expected
     assert (tenure.holder, other.tenure(role)) == ("n1", tenure)
@@ -141,7 +121,7 @@ held = polity.hold(role).acquire()
 held.on_loss(held.release)
 import time; time.sleep(1)
 """
-    server.start("--master", THREADS, load=load)
+    server.start("--master", load=load)
     assert server.run("answer = calls") == "['own hook']"
     other.run_recall_election(role).result()
     assert nodes["n1"].polity("run", role, "--wait-for", "20", "--", "true").returncode == 0
@@ -160,42 +140,8 @@ def test_a_call_before_the_fork_leaves_no_thread_that_would_hang_a_later_worker(
     assert server.run("with polity.hold(role + '-next'): pass") == "done"
 
 
-@pytest.mark.usefixtures("without_threads")
-def test_without_threads_only_what_must_run_between_requests_is_refused(server, other, role):
-    server.start("--master")
-    for code in (
-        "polity.standby(role, lambda held: held.wait())",
-        "Polity.connect()",
-        "Polity(polity.serf, [])",
-    ):
-        answer = server.run(code)
-        assert answer.startswith("BadConfiguration(")
-        assert "--enable-threads" in answer
-    assert server.run("with polity.hold(role, lease_s=5) as held: answer = held.wait(6)") == "True"
-    assert server.run("answer = polity.run_election(role).result().holder") == "n1"
-    assert server.run("with polity.watch(role) as watch: answer = next(watch).holder") == "n1"
-    assert server.run("with Polity.connect(vote=False) as new: answer = new.query_role(role)") == "n1"
-
-
-@pytest.mark.usefixtures("without_threads")
-def test_without_threads_a_request_leaves_no_work_to_a_paused_thread(server, other, role):
-    server.start("--master", load="import threading, time")
-    names = "answer = sorted(thread.name for thread in threading.enumerate() if 'polity' in thread.name)"
-    slow_save = "polity._client._sync_serials = lambda node: time.sleep(1)"
-    assert server.run(f"{slow_save}\npolity.query_role(role)\n{names}") == "[]"
-    slow_attempt = """
-hold = polity.hold(role, wait=0.1)
-win = hold._win
-hold._win = lambda: (time.sleep(3), win())[1]
-hold.acquire()
-"""
-    with other.hold(role):
-        assert server.run(slow_attempt).startswith("NoQuorum")
-        assert server.run("answer = hold._ended.is_set()") == "True"
-
-
-@pytest.mark.parametrize("options", [[THREADS], ["--threads", "2"]], ids=["enabled", "implied"])
-def test_with_threads_a_standby_runs_between_requests(server, other, role, options):
+@pytest.mark.parametrize("options", [[], ["--threads", "2"]], ids=["one thread", "two threads"])
+def test_a_standby_runs_between_requests(server, other, role, options):
     load = "polity.standby(role, lambda held: held.wait())"
     server.start("--master", "--processes", "2", "--lazy-apps", *options, load=load)
     wait_for(lambda: other.query_role(role) == "n1", _LIMIT_S, "a worker to win")
@@ -205,5 +151,5 @@ def test_with_threads_a_standby_runs_between_requests(server, other, role, optio
 
 
 def test_a_standby_in_the_master_logs_a_warning(server):
-    server.start("--master", THREADS, load="polity.standby(role, lambda held: held.wait()).close()")
+    server.start("--master", load="polity.standby(role, lambda held: held.wait()).close()")
     assert "add `lazy-apps = true`" in server.log.read_text()
