@@ -19,7 +19,7 @@ _HOOK = "from polity_cli.hook import main; main()"
 
 
 def measure_start(report, rounds, node):
-    """Measures the hook and the most frequent commands on a node of a bootstrapped cluster."""
+    """Measures the hook, `polity elect` and `polity run` on a node of a bootstrapped cluster."""
     with TemporaryDirectory() as release, TemporaryDirectory() as state_dir:
         assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
         query = {
@@ -34,9 +34,6 @@ def measure_start(report, rounds, node):
             ("polity-hook", _HOOK, (), {**os.environ, **query}),
             ("polity elect", _COMMAND, ("elect", "start"), node.env),
             ("polity run", _COMMAND, ("run", "start-run", "--", "true"), node.env),
-            ("polity who", _COMMAND, ("who", "start"), node.env),
-            ("polity status", _COMMAND, ("status",), node.env),
-            ("polity --help", _COMMAND, ("--help",), node.env),
         )
         for name, program, words, env in cases:
             times = [], []
@@ -51,7 +48,8 @@ def measure_commands(report, rounds, node):
     """Measures the processor time of the most frequent commands, relative to the latest release."""
     with TemporaryDirectory() as release:
         assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
-        for words in (("elect", "start"), ("who", "start"), ("run", "start-run", "--", "true")):
+        for line in ("elect start", "run start-run -- true", "who start", "status", "--help"):
+            words = line.split()
             times = {ROOT: [], release: []}
             for _ in range(rounds + 2):
                 for source, taken in times.items():

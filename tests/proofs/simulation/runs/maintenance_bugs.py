@@ -12,7 +12,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import uses
 from polity_cli.core.consensus.drain_marks import drained_in, is_mark, roles_in
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.tenure import PAUSED
+from polity_cli.core.consensus.tenure import PAUSED, HolderKind, Tenure, kind_of_claim
 from polity_cli.core.operations import drains
 from polity_cli.core.operations.drains import DrainWatch
 from polity_cli.roles.run import lifecycle
@@ -406,6 +406,9 @@ def a_pause_looks_like_a_run(patch: Patch) -> None:
         "transfer",
         lambda self, role, to, **options: shipped(self, role, to, **options | {"leased": True}),
     )
+    # The mark alone is harmless, because a pause has no kind of holder.
+    kind = property(lambda self: HolderKind.NONE if self.is_vacant else kind_of_claim(self.claim))
+    patch.setattr(Tenure, "kind", kind)
 
 
 def contended_lock(order: Order, **fields) -> Script:

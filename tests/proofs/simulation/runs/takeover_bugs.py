@@ -312,7 +312,8 @@ def _(patch: Patch) -> None:
     Bug.NO_MARK, "T2", plan_of(RunPlan(1.0, "n0", keep=True), service(3.0, "n1"))._replace(ends_vacant=False)
 )
 def _(patch: Patch) -> None:
-    patch.setattr(Tenure, "is_of_a_run", property(lambda self: self.holder is not None))
+    for module in ("takeover", "waiting.seats", "acquiring.candidacy"):
+        patch.setattr(f"polity_cli.roles.run.{module}.may_expire", lambda tenure: tenure.holder is not None)
 
 
 @_breaks(
