@@ -298,7 +298,7 @@ def test_the_previous_readmes_cluster_is_upgraded_and_then_survives_a_power_cut(
             as_ops(f"cp -r /run/shared/old source; cd source; {install} --python {old_python} ."),
             timeout_s=400,
         )
-        host.do(as_ops(f"{SERF_ENV}\n{blocks('guides/elections', 'sh')[0]}"))
+        host.do(as_ops(f"{SERF_ENV}\n{blocks('guides/handlers', 'sh')[0]}"))
         host.do(as_ops(f"XDG_STATE_HOME=~/state {detach}"))
     election = "* * * * * ~/.local/bin/polity elect report --quiet --take-over && true\n"
     for host in db1, db2:
