@@ -65,7 +65,9 @@ def lost_majority_advice(session: Session) -> str | None:
         return STILL_HEARD
     causes = ", ".join(f"{entry.node} {cause}" for entry, cause in lost.items())
     next_step = "Run `polity status` to see what to do"
-    if session.options.advises_rescue:
+    # A renamed node is advised to restore its name instead, which is also safe during a partition.
+    is_renamed = restore_name_advice(session, [entry.node for entry in voter_list.voters])
+    if is_renamed or session.options.advises_rescue:
         next_step = f"If they are gone for good, {rescue_advice(session, voter_list)}"
     return (
         f"too many voters are gone ({causes}), so retrying will not help unless they return with their "
