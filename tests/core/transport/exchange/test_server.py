@@ -389,6 +389,9 @@ def test_an_overdue_agent_is_not_awaited_but_its_answer_is_still_accepted(fast, 
     monkeypatch.setattr(Voter, "answer", lambda *args: resume.wait(20) and shipped(*args))
     with agents(FakeSerf("n1", "n2"), tmp_path, "n1", "n2") as (first, _):
         wait_for(lambda: first._links, 20, "the first agent to find the other")
+        # The reply to a greeting would show that the link works, and restart its timer.
+        greeting = first._greeter._state_of(first._links["n2"])
+        wait_for(lambda: not greeting.is_due, 20, "the greeting to be answered")
         link = AgentLink(str(tmp_path / "n1" / "socket"))
         link.ask(b"one", ["n2"])
         wait_for(lambda: first._links["n2"].seems_lost, 20, "the answer to be overdue")
