@@ -134,7 +134,9 @@ def uninstall(options: Options, report: Report) -> None:
     if installed.commands:
         report(f"to install the agent again, run `{install_command(installed.command.options)}`")
     if not is_left_to_unit:
-        report(f"to remove polity from this node for good, finish with `{tag_deletion(settings.namespace)}`")
+        file = wanted.explicit("rpc_auth_file")
+        command = tag_deletion(settings.namespace, settings.rpc_addr, file if os.path.exists(file) else "")
+        report(f"to remove polity from this node for good, finish with `{command}`")
 
 
 class NotInstalled(Unfit):

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 
 from polity_cli.core.client.local import entered_record
-from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.shell import shell_option
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings
+from polity_cli.core.consensus.shell import shell_line, shell_option
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.leave_record import LeaveRecord, LeaveStage
 from polity_cli.core.transport.endpoint import events_tag, tag_name
@@ -186,7 +186,12 @@ class VoterTags:
         return not is_known or self._settings.namespace in config.tags()
 
 
-def tag_deletion(namespace: str) -> str:
+def tag_deletion(namespace: str, rpc_addr: str = DEFAULT_RPC_ADDR, token_file: str = "") -> str:
     """Return the command that deletes all of polity's tags from a node. It works without polity."""
     names = [tag(namespace) for tag in (auto_tag, tag_name, events_tag, expect_tag, leave_time_tag, zone_tag)]
-    return f"serf tags {' '.join(shell_option('-delete', name) for name in (*names, namespace))}"
+    options = [shell_option("-delete", name) for name in (*names, namespace)]
+    if rpc_addr != DEFAULT_RPC_ADDR:
+        options.insert(0, shell_line(["-rpc-addr", rpc_addr]))
+    # Other users could read the token in an option.
+    token = f"SERF_RPC_AUTH=$(cat {shell_line([token_file])}) " if token_file else ""
+    return f"{token}serf tags {' '.join(options)}"

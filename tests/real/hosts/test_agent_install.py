@@ -182,6 +182,18 @@ def test_uninstall_needs_no_token_and_mentions_what_the_node_keeps(site):
     assert (crontab(host), agents(host)) == ("", [])
     assert "db1 may still hold primary" in output
     assert "db1 is still a voter" in output
+    assert "SERF_RPC_AUTH" not in output
+
+
+def test_the_command_that_deletes_the_tags_has_the_saved_address_and_token(site):
+    (host,) = site.hosts
+    host.do("systemctl start cron")
+    host.do(as_ops(f"{SHELL} {INSTALL}; {FIRST_ELECTION}"))
+    output = host.do(as_ops("polity agent --uninstall"))
+    assert TOKEN not in output
+    assert "polity" in host.do(f"{SERF_ENV} serf members")
+    host.do(as_ops(output.splitlines()[-1].split("`")[1]))
+    assert "polity" not in host.do(f"{SERF_ENV} serf members")
 
 
 def test_a_refused_installation_changes_nothing(site):
