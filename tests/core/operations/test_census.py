@@ -150,6 +150,19 @@ def test_a_real_serf_confirms_only_members_without_the_tag(cluster):
     assert not untagged & {node.name for node in nodes[1:3]}
 
 
+def prune(dead, sender, receivers):
+    """Remove dead members, until every receiver has heard of it. Serf's gossip can be late or get lost."""
+
+    def is_known_everywhere():
+        listed = {name for node in receivers for name in node.members()} & {node.name for node in dead}
+        with sender.serf() as serf:
+            for name in listed:
+                serf.force_leave(name, prune=True)
+        return not listed
+
+    wait_for(is_known_everywhere, 60, "all nodes to forget the dead members")
+
+
 @pytest.mark.slow
 def test_an_election_and_doctor_report_the_failed_half_until_a_member_is_removed(cluster):
     nodes = cluster(3, voters="agent")
@@ -162,8 +175,7 @@ def test_an_election_and_doctor_report_the_failed_half_until_a_member_is_removed
     refused = ask(first, "elect", "primary")
     assert (refused.code, "3 of Serf's 6 members" in refused.data["error"]) == (UNFIT, True)
     assert "3 of Serf's 6 members" in first.polity("doctor").stdout
-    with first.serf() as serf:
-        serf.force_leave(others[0].name, prune=True)
+    prune(others[:1], first, nodes.nodes[:3])
     ok(ask(first, "elect", "primary", "--wait", "--timeout", "60"))
 
 
@@ -180,7 +192,5 @@ def test_a_new_node_goes_by_the_failed_members_that_only_the_others_list(cluster
     refusal = "4 that `serf members` lists on n1, but not here"
     wait_for(lambda: refusal in new.polity("doctor").stdout, 60, "the doctor to report the missing members")
     assert refusal in ask(new, "elect", "primary").data["error"]
-    with new.serf() as serf:
-        for node in others:
-            serf.force_leave(node.name, prune=True)
+    prune(others, new, nodes.nodes[:2])
     ok(ask(new, "elect", "primary", "--wait", "--timeout", "60"))
