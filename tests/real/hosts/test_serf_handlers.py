@@ -90,7 +90,7 @@ class SerfAsSystemUser(SerfAsRoot):
     def set_up(self, host):
         host.do(f"useradd --system --user-group --home-dir {self.home} --shell /usr/sbin/nologin serf")
         recipe = TOKEN_RECIPE.replace("dir=~/.config/polity", inline("dir=")).replace('"root"', '"serf"')
-        host.do(f"{recipe}\n{inline('chgrp')}")
+        host.do("\n".join([recipe, *commands("Sharing the token")]))
         drop_in = "[Service]\nUser=serf\nExecStartPre=\n"
         host.install("/etc/systemd/system/serf.service.d/user.conf", drop_in)
         host.do("systemctl daemon-reload")
@@ -336,6 +336,7 @@ def test_stopping_a_deployments_unit_stops_its_script_but_no_daemon(site_of):
 def test_a_handler_that_cannot_start_is_reported_where_the_guide_says(site_of):
     (host,) = site_of(1).hosts
     way = SerfAsSystemUser()
+    add_user(host)
     way.set_up(host)
     host.install(way.config, json.dumps({"bind": host.address, "rpc_addr": RPC_ADDR, "rpc_auth": TOKEN}))
     SerfAsRoot().install_handlers(host)
@@ -347,3 +348,18 @@ def test_a_handler_that_cannot_start_is_reported_where_the_guide_says(site_of):
     wait_for_serf(host)
     host.do(f"chmod -x {way.bin}/on-deploy; {SERF_ENV} {event('2.1')}")
     wait_for(lambda: "on-deploy: Permission denied" in host.read(way.log), 30, "the error in the log")
+
+
+@pytest.mark.slow
+def test_the_agents_user_can_use_a_shared_token_after_a_new_login(site_of):
+    (host,) = site_of(1).hosts
+    way = SerfAsSystemUser()
+    add_user(host)
+    way.set_up(host)
+    host.install(way.config, json.dumps({"bind": host.address, "rpc_addr": RPC_ADDR, "rpc_auth": TOKEN}))
+    way.start_serf(host)
+    wait_for_serf(host)
+
+    start = as_ops("polity agent --vote --expect 3 --detach")
+    assert "log in again" in host.run(start).stderr
+    host.do(start.replace("--clear-groups", "--init-groups"))  # as after a new login
