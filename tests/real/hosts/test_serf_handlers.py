@@ -363,3 +363,5 @@ def test_the_agents_user_can_use_a_shared_token_after_a_new_login(site_of):
     start = as_ops("polity agent --vote --expect 3 --detach")
     assert "log in again" in host.run(start).stderr
     host.do(start.replace("--clear-groups", "--init-groups"))  # as after a new login
+    stranger = "setpriv --reuid nobody --regid nogroup --clear-groups"
+    assert "Permission denied" in host.run(f"{stranger} cat /etc/polity/token").stderr
