@@ -10,7 +10,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from polity_cli.core.config.environment import unquoted
+from polity_cli.core.consensus.shell import unquoted
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import SerfConfig
 

@@ -55,7 +55,7 @@ type Report = Callable[[str], object]
 def install(options: Options, report: Report) -> list[PolityError]:
     """Install and start the agent with these options, and return the warnings. Raises PolityError."""
     request = _request(options)
-    with editing():
+    with editing(expand_home("~")):
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
         if setup := other_setup(wanted):
@@ -91,7 +91,7 @@ def install(options: Options, report: Report) -> list[PolityError]:
 def uninstall(options: Options, report: Report) -> None:
     """Remove the cron entries or the unit, and stop the agent. Raises PolityError."""
     request = _request(options)
-    with editing():
+    with editing(expand_home("~")):
         installed = find_installation(request)
         wanted = wanted_command(request, installed)
         if not installed.commands and (setup := other_setup(wanted)):

@@ -7,6 +7,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.jobs import redirection
 from polity_cli.cli.services.add import describe_differences, preview, refuse_unless_dry_run
+from polity_cli.core.config.paths import expand_home
 from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.wire.report import WorkReport
@@ -52,7 +53,7 @@ def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> A
     others = _ask_cluster(invocation, job, managed)
     if dry_run:
         return _add(invocation, job, others, dry_run=True)
-    with crontab.editing() if job.in_crontab else install.changing(JobUnits.of(job.role)):
+    with crontab.editing(expand_home("~")) if job.in_crontab else install.changing(JobUnits.of(job.role)):
         return _add(invocation, job, others, dry_run=False)
 
 

@@ -4,6 +4,7 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services.add import preview
+from polity_cli.core.config.paths import expand_home
 from polity_cli.errors import ElectionAborted
 from polity_cli.services.jobs import cron_entries, crontab, install, scheduler
 from polity_cli.services.jobs.job_file import JobFile
@@ -25,7 +26,7 @@ def _remove_entry(invocation: Invocation, role: str, *, dry_run: bool) -> Answer
     if dry_run:
         effect = f"would delete the job's entry from your crontab, and {file.output_folder}"
         return preview(data, FileChanges({}, [file.path]), [effect])
-    with crontab.editing():
+    with crontab.editing(expand_home("~")):
         definition = file.definition()
         cron_entries.remove(file)
     text = f"{role} is removed from this node and from your crontab."

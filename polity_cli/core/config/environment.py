@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
+from polity_cli.core.consensus.shell import unquoted
 from polity_cli.errors import BadInput
 lazy from polity_cli.core.config.merge import merge_files
 
@@ -53,13 +54,6 @@ def variable(environ: Mapping[str, str], name: str) -> str:
     value = environ.get(name, "")
     is_exact = value == unquoted(value) or name == "POLITY_NAMESPACE" or os.path.exists(value)
     return value if is_exact else unquoted(value)
-
-
-def unquoted(text: str) -> str:
-    """Strip surrounding whitespace, then one pair of surrounding quotes."""
-    text = text.strip()
-    is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
-    return text[1:-1] if is_quoted else text
 
 
 def default_state_dir(environ: Mapping[str, str], namespace: str | None, rpc_addr: str | None) -> str:

@@ -13,7 +13,6 @@ from polity_cli.core.config.environment import (
     check_namespace,
     config_paths,
     default_state_dir,
-    unquoted,
     variable,
 )
 from polity_cli.core.config.failover import FailoverPolicy, failover_policies, is_candidate_table
@@ -24,6 +23,7 @@ from polity_cli.core.config.notify import NotifySettings, notify_settings
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.watch import WatchSettings, watch_settings
 from polity_cli.core.consensus.names import as_seen, composed
+from polity_cli.core.consensus.shell import unquoted
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system.host_port import split_port

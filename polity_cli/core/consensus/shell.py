@@ -1,14 +1,14 @@
 """Quotes role and node names for the commands that hints suggest.
 
 Any user can choose these names, and root may paste the commands, so a name must never be interpreted as shell
-code or as an option.
+code or as an option. The protocol rules use this module, so it does no I/O.
 """
 
 from collections.abc import Iterable
 
-from polity_cli.core.consensus.names import invisible_in
-
 _PLAIN = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:@+,")
+_HYPHENS = frozenset("\u2010\u2011")
+"""The hyphens of word processors are printable, but look like the keyboard's."""
 
 
 def shell_word(*names: str) -> str:
@@ -27,17 +27,28 @@ def shell_line(words: Iterable[str]) -> str:
     return " ".join(word if _PLAIN.issuperset(word) and word else _quoted(word) for word in words)
 
 
+def unquoted(text: str) -> str:
+    """Strip surrounding whitespace, then one pair of surrounding quotes."""
+    text = text.strip()
+    is_quoted = len(text) > 1 and text[0] == text[-1] and text[0] in "\"'"
+    return text[1:-1] if is_quoted else text
+
+
+def _is_visible(text: str) -> bool:
+    return text.isprintable() and _HYPHENS.isdisjoint(text)
+
+
 def _quoted(name: str) -> str:
     if name and all(c.isalnum() or c in "-_./" for c in name):
         return name
-    if name.isprintable() and invisible_in(name) is None:
+    if _is_visible(name):
         return "'" + name.replace("'", "'\\''") + "'"
     return f"$'{''.join(map(_escaped, name))}'"
 
 
 def _escaped(char: str) -> str:
     """Escape a character for use within bash's $'...'."""
-    if char.isprintable() and char not in "'\\" and invisible_in(char) is None:
+    if _is_visible(char) and char not in "'\\":
         return char
     if "\udc80" <= char <= "\udcff":  # Python's stand-in for a byte that is not UTF-8
         return f"\\x{ord(char) - 0xDC00:02x}"

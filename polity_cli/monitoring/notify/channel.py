@@ -8,9 +8,9 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from polity_cli.core.config.environment import unquoted
 from polity_cli.core.config.file import read_text
 from polity_cli.core.config.notify import URL_HINT, NotifySettings, is_url
+from polity_cli.core.consensus.shell import unquoted
 from polity_cli.monitoring.notify.message import Message, for_chat
 from polity_cli.roles.watch.http_client import BoundedRequests, post
 from polity_cli.roles.watch.sinks import CommandSink, DeliveryFailed

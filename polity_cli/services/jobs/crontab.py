@@ -7,8 +7,7 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
-from polity_cli.core.config.environment import unquoted
-from polity_cli.core.config.paths import expand_home
+from polity_cli.core.consensus.shell import unquoted
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import locks
 from polity_cli.system.programs import which
@@ -98,11 +97,11 @@ def command_line(words: Sequence[str]) -> str:
 
 
 @contextmanager
-def editing() -> Iterator[None]:
+def editing(home: str) -> Iterator[None]:
     """Lock the home directory, which leaves no file behind. Some network file systems cannot do that."""
     lock = None
     with suppress(OSError), waiting_for("another polity command that edits your crontab"):
-        lock = locks.acquire(expand_home("~"), _LOCK_WAIT_S, flags=os.O_RDONLY)
+        lock = locks.acquire(home, _LOCK_WAIT_S, flags=os.O_RDONLY)
     try:
         yield
     finally:
