@@ -7,8 +7,8 @@ from polity_cli.agent.detach import DetachResult
 from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.local import node_name
 from polity_cli.core.config.settings import Settings, namespace_option
-from polity_cli.core.consensus.shell import shell_option
 from polity_cli.errors import SerfError
+from polity_cli.system.shell import shell_option
 
 _SERF_LIMIT_S = 3.0
 """This is enough for a busy Serf agent, and a person is waiting."""

@@ -3,9 +3,9 @@
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.questions import Body, Topic
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.services.jobs.names import OUTPUT_TOPIC, crontab_names, installed_names
-lazy from polity_cli.services.jobs import output
-lazy from polity_cli.services.jobs.inventory import added_jobs
+from polity_cli.jobs.schedulers.names import OUTPUT_TOPIC, crontab_names, installed_names
+lazy from polity_cli.jobs.inventory import added_jobs
+lazy from polity_cli.jobs.results import output
 
 
 def job_reports(settings: Settings) -> list[WorkReport]:

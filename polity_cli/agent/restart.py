@@ -22,9 +22,9 @@ from polity_cli.core.config.agent_records import (
 from polity_cli.core.config.environment import standard_state_dir
 from polity_cli.core.config.paths import escaped
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system import files
+from polity_cli.system.shell import shell_line
 
 
 def record_state_dir(settings: Settings, state_dir: str) -> None:

@@ -12,7 +12,6 @@ from polity_cli.core.client.local import node_name, voter_nodes
 from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, namespace_option
 from polity_cli.core.config.voter_tag import tag_obstacle
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.unused_ledgers import find_unused_ledgers
 from polity_cli.core.operations.bootstrap import known_record
 from polity_cli.core.transport.serf_queries import VOTER_TAG, expect_tag
@@ -64,6 +63,7 @@ from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.system.disks import HUNG_S, hung_disk
+from polity_cli.system.shell import shell_word
 
 
 def run_checks(load: Callable[[], Settings]) -> list[Finding]:

@@ -4,16 +4,16 @@ from collections.abc import Iterator, Sequence
 
 from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput, PolityError
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.inventory import problems_of
+from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running, why_broken
+from polity_cli.jobs.schedulers.cron.cron_entries import entries_in
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
 from polity_cli.roles.run.slots.cron import times_of
-from polity_cli.services.jobs.cron_daemon import is_cron_running, why_broken
-from polity_cli.services.jobs.cron_entries import entries_in
-from polity_cli.services.jobs.crontab import CrontabText, read_crontab
-from polity_cli.services.jobs.definition import JobDefinition
-from polity_cli.services.jobs.inventory import problems_of
-from polity_cli.services.jobs.job_file import JobFile
-from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.system import systemd
 from polity_cli.system.clock import time
+from polity_cli.system.crontab import CrontabText, read_crontab
 from polity_cli.system.unit_files import read
 
 

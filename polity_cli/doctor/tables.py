@@ -8,7 +8,6 @@ from polity_cli.core.client.local import roles_ignoring_case, tenure_in
 from polity_cli.core.config.paths import file_of
 from polity_cli.core.config.settings import ReconcileSettings, Settings, namespace_option
 from polity_cli.core.consensus.names import composed, invisible_in
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.policy import REPLACE_AFTER_S
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.core.voter.serf_handlers import WITHOUT_ROLES
@@ -16,6 +15,7 @@ from polity_cli.doctor.finding import OK, WARN, Finding
 from polity_cli.errors import BadInput
 from polity_cli.roles.watch.webhook import read_secret
 from polity_cli.system.locks import is_locked
+from polity_cli.system.shell import shell_word
 
 
 def check_tables(settings: Settings, node: str, handlers: Mapping[str, str]) -> Iterator[Finding]:

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect
 from polity_cli.doctor.finding import FAIL, OK, WARN, Finding
 from polity_cli.errors import Unfit
@@ -14,6 +13,7 @@ from polity_cli.services.units.setup import removed_standby
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.services.units.supervisor.record import Mode
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.unit_files import read
 
 _WAIT_LIMIT_S = 5.0

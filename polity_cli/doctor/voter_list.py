@@ -9,7 +9,6 @@ from polity_cli.core.client.sightings import is_quorum_heard
 from polity_cli.core.client.stale_nodes import describe_stale, in_other_clusters
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.messages import NO_POLITY, Page
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.auto_bootstrap import second_cluster_error
 from polity_cli.core.membership.bootstrap import (
@@ -35,6 +34,7 @@ from polity_cli.errors import NoQuorum, PolityError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.manual import manual_page
+from polity_cli.system.shell import shell_word
 
 # The answer of each node's voter, by the node's name.
 type Present = dict[str, Page]

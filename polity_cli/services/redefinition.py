@@ -8,8 +8,8 @@ from collections.abc import Container, Iterator, Mapping
 from typing import NamedTuple
 
 from polity_cli.core.config.settings import load
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadInput, PolityError
+from polity_cli.system.shell import shell_line
 
 _LOCATION_SETTINGS = frozendict(
     rpc_addr="rpc_addr",

@@ -8,12 +8,12 @@ from typing import NamedTuple
 
 from polity_cli.core.config.environment import variable
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings, load
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration, SerfUnreachable
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.connection import parse_address
 from polity_cli.serf.listener import account_name
 from polity_cli.serf.process import process_at, running_agents
+from polity_cli.system.shell import shell_line
 
 
 class SerfAccess(NamedTuple):

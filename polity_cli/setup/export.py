@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import NamedTuple
 
-from polity_cli.services.jobs.definition import options_in
-from polity_cli.services.jobs.environment import VALUE_PREFIX
-from polity_cli.services.jobs.stored import stored_jobs
+from polity_cli.jobs.definitions.definition import options_in
+from polity_cli.jobs.definitions.environment import VALUE_PREFIX
+from polity_cli.jobs.schedulers.stored import stored_jobs
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 
 _SCRIPT_START = """\

@@ -9,7 +9,6 @@ from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.voters import answering_voters
 from polity_cli.core.operations.reports import alive_nodes
 from polity_cli.errors import Busy, Drained, LostElection, NotFounded, SerfTimeout, StillWorking, Unfit
@@ -21,6 +20,7 @@ from polity_cli.serf.types import SerfKeyError
 from polity_cli.setup.keys import new_key
 from polity_cli.setup.scout import SCOUT_PREFIX
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.stop import Stop
 
 _LOCK = "polity-rotate-key"

@@ -10,9 +10,9 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from polity_cli.core.consensus.shell import unquoted
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import SerfConfig
+from polity_cli.system.shell import unquoted
 
 KEYRING = "/var/lib/serf/keyring"
 WHERE = f"To see the key, run `polity init` again on the first node, or read {KEYRING} on any node"

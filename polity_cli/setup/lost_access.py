@@ -13,7 +13,7 @@ from contextlib import suppress
 from glob import glob
 from typing import NamedTuple
 
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.setup.not_carried import USER_CRONTABS, crontabs, operator_unit_files
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read

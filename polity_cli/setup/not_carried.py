@@ -14,10 +14,10 @@ from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
 from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.jobs.definitions.definition import LOCATION, JobDefinition
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
 from polity_cli.serf.config import read_serf_config
-from polity_cli.services.jobs.definition import LOCATION, JobDefinition
-from polity_cli.services.jobs.job_file import JobFile
-from polity_cli.services.jobs.unit_files import JobUnits, path_of
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.setup.export import AddCommand
 from polity_cli.system import systemd

@@ -9,13 +9,13 @@ import pwd
 import shutil
 from contextlib import suppress
 
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
-from polity_cli.services.jobs.program import PATH
+from polity_cli.jobs.running.program import PATH
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_line
 from polity_cli.system.unit_files import read
 
 _DROP_IN = f"{SERF_UNIT}.d/10-polity-token.conf"

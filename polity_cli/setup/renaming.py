@@ -9,13 +9,13 @@ from contextlib import suppress
 
 from polity_cli.core.client.client import open_session
 from polity_cli.core.client.former_ledgers import describe_former, find_former_ledgers
-from polity_cli.core.consensus.shell import shell_line, shell_option, shell_word
 from polity_cli.core.membership.voters import VoterListStatus, read_voter_status
 from polity_cli.core.transport.serf_queries import VOTER_TAG
 from polity_cli.errors import FoundingRefused, NotFounded, PolityError, Unfit
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_line, shell_option, shell_word
 
 _ASK_S = 10.0
 """How long to wait for the voters. It is enough for hooks to answer."""

@@ -19,9 +19,9 @@ from polity_cli.core.operations.active_roles import read_active
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.doctor.stop_order import service_of
 from polity_cli.errors import NoQuorum, NotFounded
+from polity_cli.jobs.definitions.definition import options_in
 from polity_cli.serf.listener import account_name
 from polity_cli.serf.process import clients_of, user_of
-from polity_cli.services.jobs.definition import options_in
 from polity_cli.services.maintenance.drain import Drain
 from polity_cli.services.maintenance.node_checks import why_unavailable
 from polity_cli.services.maintenance.retry_loop import RetryLoop, operation_deadline

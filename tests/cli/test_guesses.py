@@ -11,10 +11,10 @@ import pytest
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.group import cli
 from polity_cli.cli.guesses import interpret
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput
 from polity_cli.hints import option_or_variable
 from polity_cli.system import manual
+from polity_cli.system.shell import shell_word
 from tests.project.docs import cli_reference
 from tests.support.commands import answer_of, polity
 from tests.support.imports import PACKAGE

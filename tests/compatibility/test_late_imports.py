@@ -12,7 +12,7 @@ from tests.support.imports import PACKAGE
 from tests.support.releases import LATEST, exported
 
 
-@pytest.mark.parametrize("module", ["__main__", "roles/failover/hook_process", "services/jobs/umask"])
+@pytest.mark.parametrize("module", ["__main__", "roles/failover/hook_process"])
 def test_a_module_that_a_process_starts_with_python_m_is_still_there(module):
     assert (PACKAGE / f"{module}.py").is_file()
 

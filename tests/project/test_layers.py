@@ -15,9 +15,10 @@ ABOVE_THE_TIERS = [
     ["__init__", "agent", "hook", "devcluster", "units"],
     ["setup", "api"],
     ["doctor", "library"],
+    ["jobs"],
 ]
 WITHIN_TIERS = {
-    "services": [["jobs", "shutdown"], ["units", "maintenance"], ["redefinition"]],
+    "services": [["shutdown"], ["units", "maintenance"], ["redefinition"]],
     "monitoring": [["http", "notify"], ["status", "reports"], ["view"]],
     "roles": [["run", "failover", "watch", "guard"]],
     "core": [
@@ -72,6 +73,7 @@ PURE = {
     "unicodedata",
 }
 BELOW_CONSENSUS = {"core.consensus", "errors", "hints", "version"}
+QUOTING = "polity_cli.system.shell"
 
 # Above `core/operations/`, code uses the operations of a session, and not the parts that the session is made
 # of.
@@ -104,6 +106,8 @@ def violations(package, source, folder):
     for module in imports(ast.parse(source), ".".join(folder.relative_to(PACKAGE.parent).parts)):
         top, _, rest = module.partition(".")
         other = package_of(rest) if top == "polity_cli" else None
+        if module == QUOTING and package == "core.consensus":
+            continue
         if other and other != package and LAYER_OF[other] >= LAYER_OF[package]:
             found.append(f"{module} is not below {package}")
         elif package == "core.consensus" and other not in BELOW_CONSENSUS and module not in PURE:
@@ -163,7 +167,7 @@ def test_the_election_core_imports_nothing_from_locks_jobs_services_or_monitorin
 
 
 def test_an_indirect_and_late_import_from_outside_the_core_is_found():
-    assert "agent/jobs.py imports services.jobs.inventory" in imports_leaving_the_core("agent.components")
+    assert "agent/jobs.py imports jobs.inventory" in imports_leaving_the_core("agent.components")
 
 
 def test_a_relative_import_in_the_init_file_of_a_core_package_is_found(tmp_path):
@@ -187,6 +191,10 @@ def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
         for other in imports_of(path):
             if other.startswith("polity_cli.services.units."):
                 assert room_of(other) >= room_of(module), f"{module} imports {other}"
+
+
+def test_shell_quoting_is_as_pure_as_the_rules_that_use_it():
+    assert set(imports_of(PACKAGE / "system" / "shell.py")) <= PURE
 
 
 def test_the_holder_has_no_clock_and_no_input_or_output():

@@ -12,7 +12,7 @@ import pytest
 from polity_cli.cli.jobs import options as job_options
 from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services import add as service_add
-from polity_cli.services.jobs import admission as job_admission
+from polity_cli.jobs import admission as job_admission
 from polity_cli.services.units.resources.addresses import NetworkInterfaces
 from tests.setup.paper_node import paper_node
 

@@ -14,9 +14,10 @@ from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
 from polity_cli.core.wire.report import described
 from polity_cli.errors import SerfError
-from polity_cli.services.jobs import install, on_calendar, scheduler
-from polity_cli.services.jobs.inventory import report_of
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.jobs.inventory import report_of
+from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.schedulers.timers import install, on_calendar
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units import managed_service
 from polity_cli.services.units.dropins import layout
 from polity_cli.services.units.fences import watchdog

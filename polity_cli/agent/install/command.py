@@ -7,7 +7,7 @@ from typing import NamedTuple
 from polity_cli.core.config.environment import DEFAULT_NAMESPACE, config_paths, own_config_path, variable
 from polity_cli.core.config.merge import MergedConfig, merge_files
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, VARIABLES, Settings, load
-from polity_cli.core.consensus.shell import shell_line
+from polity_cli.system.shell import shell_line
 
 type Options = dict[str, str]
 """The agent's options by their names in `load`, and also "vote" (whose value is empty) and "expect"."""

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from polity_cli.agent.install.command import AgentCommand, parse_options, polity_variables
 from polity_cli.core.config.paths import expand_home
 from polity_cli.errors import Unfit
-from polity_cli.services.jobs.crontab import VARIABLE, WORD, CrontabText, command_line, entry_pattern
+from polity_cli.system.crontab import VARIABLE, WORD, CrontabText, command_line, entry_pattern
 
 _SCHEDULES = "@reboot", "* * * * *"
 """Without the first, a rebooted node would have no vote for up to a minute."""

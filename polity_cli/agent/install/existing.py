@@ -14,9 +14,9 @@ from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.environment import SYSTEM_CONFIG
 from polity_cli.core.config.settings import load
 from polity_cli.errors import BadConfiguration, BadInput, Unfit
+from polity_cli.jobs.schedulers.cron.cron_daemon import default_environment
 from polity_cli.serf.config import read_serf_config
-from polity_cli.services.jobs.cron_daemon import default_environment
-from polity_cli.services.jobs.crontab import read_crontab
+from polity_cli.system.crontab import read_crontab
 
 
 class Installation(NamedTuple):

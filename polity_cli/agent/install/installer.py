@@ -32,7 +32,6 @@ from polity_cli.core.config.agent_target import target_at
 from polity_cli.core.config.agent_units import AgentUnit
 from polity_cli.core.config.paths import expand_home
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.membership.voter_tags import tag_deletion
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.core.transport.presence import installation_id
@@ -40,12 +39,13 @@ from polity_cli.core.transport.served_serf import own_member
 from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
 from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
+from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running
+from polity_cli.jobs.schedulers.stored import stored_jobs
 from polity_cli.serf.process import bound_host
-from polity_cli.services.jobs.cron_daemon import is_cron_running
-from polity_cli.services.jobs.crontab import CronUnavailable, editing, write_crontab
-from polity_cli.services.jobs.inventory import belongs_to
-from polity_cli.services.jobs.stored import stored_jobs
+from polity_cli.system.crontab import CronUnavailable, editing, write_crontab
 from polity_cli.system.programs import own_program, which
+from polity_cli.system.shell import shell_line
 from polity_cli.system.waits import waiting_for
 
 type Report = Callable[[str], object]

@@ -17,11 +17,11 @@ from polity_cli.core.config.agent_records import has_ledger, recorded_state_dir,
 from polity_cli.core.config.environment import DEFAULT_NAMESPACE, user_config_path
 from polity_cli.core.config.paths import expand_home, unwritable
 from polity_cli.core.config.settings import FEWEST_VOTERS, VARIABLES, Settings
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.listener import serf_user_for
 from polity_cli.serf.process import listening_uid
+from polity_cli.system.shell import shell_line
 
 _FIRST_OPTIONS = {"vote": "", "expect": str(FEWEST_VOTERS)}
 

@@ -12,9 +12,9 @@ from polity_cli.core.config.agent_units import enabled_unit
 from polity_cli.core.config.settings import Settings
 from polity_cli.doctor.finding import FAIL, WARN, Finding
 from polity_cli.errors import PolityError, Unfit
-from polity_cli.services.jobs.cron_daemon import is_cron_running, why_broken
-from polity_cli.services.jobs.crontab import read_crontab
+from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running, why_broken
 from polity_cli.system import unit_files
+from polity_cli.system.crontab import read_crontab
 
 _PROBLEM = "nothing will start the agent after a crash or a reboot"
 

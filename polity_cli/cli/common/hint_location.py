@@ -13,12 +13,12 @@ import click
 from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import load
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import PolityError
 from polity_cli.hints import LOCATION_VARIABLES, Hint
+from polity_cli.system.shell import shell_line
 
 _QUOTED = r"'[^']*'|\\."
-"""A part of a word that `core/consensus/shell.py` has quoted."""
+"""A part of a word that `system/shell.py` has quoted."""
 _COMMAND_LINE = rf"(?<![^\s(])`(?![\s'])(?:{_QUOTED}|[^`'\\])*`(?!\w)"
 _COMMAND_START = rf"{_QUOTED}|(?:`|&& )(?=(polity|serf) (?!demo`|keygen`)[a-z])"
 """The start of a command that acts on the user's cluster. `polity demo` brings its own."""

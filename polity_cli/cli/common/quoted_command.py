@@ -4,9 +4,9 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import NotStarted
 from polity_cli.system.programs import which
+from polity_cli.system.shell import shell_line
 
 _NOT_FOUND = 127
 

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Sequence
 from polity_cli.cli.common.terminal import printable
 from polity_cli.core.client.explain import gone_word
 from polity_cli.core.consensus.names import invisible_in
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.transport.port import Node
+from polity_cli.system.shell import shell_word
 
 FROM_LEDGER = ", as far as this node's ledger knows"
 

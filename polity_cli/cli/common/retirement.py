@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.options import Location
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.retirement import RoleRemoval, retire_if_last
 from polity_cli.errors import PolityError
+from polity_cli.system.shell import shell_word
 
 
 def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tuple[bool, str]:

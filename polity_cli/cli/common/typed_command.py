@@ -6,7 +6,7 @@ from typing import NamedTuple
 import click
 from click.core import ParameterSource
 
-from polity_cli.core.consensus.shell import shell_line
+from polity_cli.system.shell import shell_line
 
 
 class TypedOption(NamedTuple):

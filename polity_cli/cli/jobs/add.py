@@ -9,22 +9,26 @@ from polity_cli.cli.jobs import redirection
 from polity_cli.cli.services.add import describe_differences, preview, refuse_unless_dry_run
 from polity_cli.core.config.paths import expand_home
 from polity_cli.core.config.settings import environment_warnings
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.wire.report import WorkReport
 from polity_cli.errors import NoQuorum, NotFounded, SerfError
+from polity_cli.jobs import admission
+from polity_cli.jobs.definitions.comparison import stored_options
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
+from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.schedulers.cron import cron_entries
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.timers import install
+from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.roles.run.slots.cron import current_datetime
-from polity_cli.services.jobs import admission, cron_entries, crontab, install, scheduler
-from polity_cli.services.jobs.comparison import stored_options
-from polity_cli.services.jobs.definition import JobDefinition
-from polity_cli.services.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
-from polity_cli.services.jobs.job_file import JobFile
-from polity_cli.services.jobs.on_calendar import on_calendar
-from polity_cli.services.jobs.stored import stored_job
-from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.services.redefinition import differences
 from polity_cli.services.units.managed_service import ManagedService
+from polity_cli.system import crontab
 from polity_cli.system.clock import utc
 from polity_cli.system.programs import own_program
+from polity_cli.system.shell import shell_line
 from polity_cli.system.unit_files import FileChanges
 
 _SHOWN_TIMES = 3

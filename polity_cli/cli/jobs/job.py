@@ -29,11 +29,13 @@ from polity_cli.cli.jobs.redefinition import check_nothing_omitted
 from polity_cli.cli.services.options import dry_run_option, replace_option
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import PolityError, Unfit
+from polity_cli.jobs.results.output import KEPT_ATTEMPTS
+from polity_cli.jobs.running import program
+from polity_cli.jobs.schedulers import manual, scheduler
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.jobs.schedulers.timers import install
+from polity_cli.jobs.schedulers.timers.upgrade import repair_jobs
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
-from polity_cli.services.jobs import install, manual, program, scheduler
-from polity_cli.services.jobs.job_file import JobFile
-from polity_cli.services.jobs.output import KEPT_ATTEMPTS
-from polity_cli.services.jobs.upgrade import repair_jobs
 
 _EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
 

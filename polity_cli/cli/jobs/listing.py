@@ -3,9 +3,9 @@
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
-from polity_cli.core.consensus.shell import shell_line
-from polity_cli.services.jobs.listing import JobListing, ListedJob, list_jobs
+from polity_cli.jobs.listing import JobListing, ListedJob, list_jobs
 from polity_cli.system.clock import utc
+from polity_cli.system.shell import shell_line
 
 _HEADINGS = "JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND"
 

@@ -6,9 +6,9 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.terminal import printable
 from polity_cli.errors import RoleUnfilled, Unfit
+from polity_cli.jobs.results.logs import AttemptLog, latest_attempts, logs_of
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.roles.run.slots.runs import SlotRun
-from polity_cli.services.jobs.logs import AttemptLog, latest_attempts, logs_of
-from polity_cli.services.jobs.unit_files import JobUnits
 from polity_cli.system.local_time import local_time
 
 

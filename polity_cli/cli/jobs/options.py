@@ -15,18 +15,18 @@ from polity_cli.cli.common.options import Location
 from polity_cli.cli.runs.run import RunCommand, bounds_of, run, with_attempts
 from polity_cli.cli.services.add import location_to_store
 from polity_cli.core.consensus.names import composed
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.core.operations.drains import check_unreserved
 from polity_cli.core.operations.seats import check_seats
 from polity_cli.errors import BadInput
+from polity_cli.jobs.definitions.definition import JobDefinition, shell_command
+from polity_cli.jobs.definitions.environment import assignments_in, check_assignment, with_stored_values
+from polity_cli.jobs.definitions.schedule import Schedule
+from polity_cli.jobs.schedulers.stored import stored_job
 from polity_cli.roles.run.slots.cron import current_datetime, schedule_of, slot_of
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec, Slot
-from polity_cli.services.jobs.definition import JobDefinition, shell_command
-from polity_cli.services.jobs.environment import assignments_in, check_assignment, with_stored_values
-from polity_cli.services.jobs.schedule import Schedule
-from polity_cli.services.jobs.stored import stored_job
+from polity_cli.system.shell import shell_line
 
 _RUN_OPTIONS = (
     "retries",

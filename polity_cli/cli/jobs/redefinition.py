@@ -4,9 +4,9 @@ from collections.abc import Sequence
 
 from polity_cli.cli.common.typed_command import TypedOption, command_line, typed_options
 from polity_cli.errors import BadInput
-from polity_cli.services.jobs.comparison import stored_options
-from polity_cli.services.jobs.definition import JobDefinition, variables_in
-from polity_cli.services.jobs.stored import stored_job
+from polity_cli.jobs.definitions.comparison import stored_options
+from polity_cli.jobs.definitions.definition import JobDefinition, variables_in
+from polity_cli.jobs.schedulers.stored import stored_job
 from polity_cli.services.redefinition import StoredOption, omission_error, omitted_options
 
 _KEPT_OPTIONS = {"--cron-environment", "--cron-umask"}

@@ -6,10 +6,13 @@ from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services.add import preview
 from polity_cli.core.config.paths import expand_home
 from polity_cli.errors import ElectionAborted
-from polity_cli.services.jobs import cron_entries, crontab, install, scheduler
-from polity_cli.services.jobs.job_file import JobFile
-from polity_cli.services.jobs.removal import check_not_running_from_cron, check_not_running_in_unit
-from polity_cli.services.jobs.unit_files import JobUnits, path_of
+from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.schedulers.cron import cron_entries
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.jobs.schedulers.removal import check_not_running_from_cron, check_not_running_in_unit
+from polity_cli.jobs.schedulers.timers import install
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
+from polity_cli.system import crontab
 from polity_cli.system.unit_files import FileChanges
 
 

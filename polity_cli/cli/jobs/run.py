@@ -11,12 +11,13 @@ from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.interruption import stop_timer
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.common.terminal import status_line
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput, PolityError
+from polity_cli.jobs.schedulers import manual, scheduler
+from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.timers import install
 from polity_cli.roles.run.command_runs import RunOutcome
 from polity_cli.roles.run.slots.attempts import split_attempt
-from polity_cli.services.jobs import install, manual, scheduler
-from polity_cli.services.jobs.stored import stored_job
+from polity_cli.system.shell import shell_word
 
 _STDOUT, _STDERR = 1, 2
 

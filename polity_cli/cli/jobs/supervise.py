@@ -7,16 +7,18 @@ from polity_cli.cli.common import terminal
 from polity_cli.cli.common.options import Location, Options
 from polity_cli.cli.runs import execution as run_command
 from polity_cli.cli.runs import report as run_report
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import PolityError, SlotTaken, Unfit
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.running import program
+from polity_cli.jobs.running.capture import Capture
+from polity_cli.jobs.running.command import CapturedCommand
+from polity_cli.jobs.schedulers import manual
+from polity_cli.jobs.schedulers.timers import timer_stamp
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.preload import preload
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.roles.run.spec import RunSpec, slot_name
-from polity_cli.services.jobs import manual, program, timer_stamp
-from polity_cli.services.jobs.capture import Capture
-from polity_cli.services.jobs.command import CapturedCommand
-from polity_cli.services.jobs.definition import JobDefinition
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.system.shell import shell_word
 
 
 def carry_out(definition: JobDefinition, spec: RunSpec, location: Location, report: str | None = None) -> int:

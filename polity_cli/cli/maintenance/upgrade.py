@@ -9,7 +9,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options
 from polity_cli.cli.services.reload import answer_of
 from polity_cli.errors import Unfit
-from polity_cli.services.jobs.upgrade import repair_jobs
+from polity_cli.jobs.schedulers.timers.upgrade import repair_jobs
 from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.setup import reloading
 from polity_cli.system import systemd

@@ -11,11 +11,11 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option, with_location
 from polity_cli.cli.common.terminal import has_reader, printable, status_line, write_answer
 from polity_cli.cli.monitoring.status_text import screen
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import BadInput, WorkNotDone
 from polity_cli.monitoring.status.status import Status, StatusView
 from polity_cli.monitoring.status.work import Level, Work
 from polity_cli.system.clock import sleep
+from polity_cli.system.shell import shell_word
 
 _INTERVAL_S = 1.0
 """The refresh interval for --watch. `Status` itself decides how often it asks the voters."""

@@ -24,7 +24,6 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.core.config.table_warnings import table_warning
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.election.eligibility import NotEligible
 from polity_cli.core.election.request import ElectionRequest
@@ -45,6 +44,7 @@ from polity_cli.errors import (
     RoleTaken,
 )
 from polity_cli.system.clock import DAY_S
+from polity_cli.system.shell import shell_line, shell_word
 lazy from polity_cli.cli.common.voter_list_text import bootstrapped
 lazy from polity_cli.core.election.leased_election import LeasedElection
 lazy from polity_cli.core.election.take_over import TakeOver

@@ -14,13 +14,13 @@ from polity_cli.cli.roles.decision import RoleOutcome, decide
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.consensus.active_roles import possible_roles
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.seat_choice import SeatChoice
 from polity_cli.core.operations import uses
 from polity_cli.core.operations.seats import Seat, check_seats
 from polity_cli.errors import BadInput, GuardFailed, PolityError
 from polity_cli.services.maintenance.pin_checks import unless_pinned
+from polity_cli.system.shell import shell_word
 
 
 @click.command(

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import click
 
-from polity_cli.core.consensus.shell import shell_line
+from polity_cli.system.shell import shell_line
 
 _RENAMED = {
     "-w": "--wait-for",

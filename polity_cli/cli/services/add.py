@@ -27,7 +27,6 @@ from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.environment import variable
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import environment_warnings
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput, NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.roles.run.spec import RunSpec
@@ -61,6 +60,7 @@ from polity_cli.services.units.setup.stop_times import stop_times
 from polity_cli.services.units.supervisor.adoption import Adoption
 from polity_cli.system.clock import Deadline
 from polity_cli.system.programs import own_program
+from polity_cli.system.shell import shell_word
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges

@@ -12,11 +12,10 @@ from polity_cli.cli.common.options import Command, Location, Options, json_optio
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services import add as service_add
 from polity_cli.cli.services.options import dry_run_option
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.services.jobs.definition import options_in
-from polity_cli.services.jobs.removal import check_no_job_runs_with
+from polity_cli.jobs.definitions.definition import options_in
+from polity_cli.jobs.schedulers.removal import check_no_job_runs_with
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection, layout
 from polity_cli.services.units.resources import starters
@@ -25,6 +24,7 @@ from polity_cli.services.units.setup import disk_fence, removed_standby, uninsta
 from polity_cli.services.units.setup.removed_standby import ask_other_nodes
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import UnitFileState, is_down
 from polity_cli.system.unit_files import FileChanges
 

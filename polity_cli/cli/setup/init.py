@@ -10,7 +10,6 @@ from polity_cli.cli.common.options import Command, Options, expand_home_option
 from polity_cli.cli.common.terminal import say
 from polity_cli.cli.setup.node_setup import SetupOptions, set_up, this_machine, with_setup_options
 from polity_cli.core.client.setup_hints import JOIN_HINT
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.core.transport.serf_queries import expect_tag
 from polity_cli.errors import BadInput, FoundingRefused
@@ -21,6 +20,7 @@ from polity_cli.setup.keys import new_key, read_keys
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.setup.node import NodeSetup, decide_node
 from polity_cli.setup.renaming import check_former_ledgers, check_rename
+from polity_cli.system.shell import shell_line
 
 _DEFAULT_VOTERS = 3
 _NO_KEY = (

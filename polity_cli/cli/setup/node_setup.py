@@ -14,7 +14,6 @@ from polity_cli.cli.common.options import Function, add_options, json_option, se
 from polity_cli.cli.common.voter_list_text import describe_voter_set
 from polity_cli.core.config.direct import DirectSettings
 from polity_cli.core.config.http import DEFAULT_PORT as HTTP_PORT
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.advice import advice_on_voters
 from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.core.membership.voters import VoterListStatus
@@ -31,6 +30,7 @@ from polity_cli.setup.scout import serf_program
 from polity_cli.setup.start import start_node
 from polity_cli.system import precedence_units
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import systemctl
 from polity_cli.system.unit_files import read
 

@@ -13,7 +13,7 @@ from polity_cli.cli.common.invocation import open_invocation
 from polity_cli.cli.common.options import Command, Options, json_option, seconds_option
 from polity_cli.core.config.settings import Settings
 from polity_cli.errors import PolityError, StillWorking, Unfit
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.maintenance.retry_loop import TIMEOUT_S
 from polity_cli.setup import protection, services
 from polity_cli.setup.admission import current_keys

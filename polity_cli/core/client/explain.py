@@ -3,7 +3,6 @@
 from collections.abc import Collection
 
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.tenure import MANUAL, PAUSED, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import Node
@@ -20,6 +19,7 @@ from polity_cli.errors import (
 )
 from polity_cli.hints import Hint
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.shell import shell_option, shell_word
 
 ADD_TAKE_OVER = "To replace such a holder automatically, add --take-over"
 BOTH_QUORUMS = "the voter list is changing, so a quorum of both the old and the new voters is needed"

@@ -10,9 +10,9 @@ unless a role with exactly the typed name is in use. Elections never use this se
 from collections.abc import Callable, Iterable, Mapping
 
 from polity_cli.core.consensus.names import composed, forms_of, invisible_in, look_alikes
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_role
 from polity_cli.errors import BadInput
+from polity_cli.system.shell import shell_word
 
 
 class Resolver:

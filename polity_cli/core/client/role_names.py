@@ -18,12 +18,12 @@ from polity_cli.core.client.resolver import Resolver, current_form
 from polity_cli.core.client.run_operation import run_operation
 from polity_cli.core.consensus.names import is_quoted, look_alikes, starts_of
 from polity_cli.core.consensus.operation import Order, Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_visible
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import BadInput, NoQuorum
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 
 class RoleNames:

@@ -3,10 +3,10 @@
 from collections.abc import Collection
 
 from polity_cli.core.config.settings import FEWEST_VOTERS
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.transport.port import Node
 from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.system.programs import which
+from polity_cli.system.shell import shell_word
 
 JOIN_HINT = (
     "run `polity join ADDRESS` on the missing voters. Only for a new cluster with a single voter, run "

@@ -18,9 +18,9 @@ from typing import NamedTuple
 from polity_cli.core.config.agent_target import AgentTarget, target_at, target_of_command
 from polity_cli.core.config.paths import expand_home
 from polity_cli.core.config.settings import Settings
-from polity_cli.core.consensus.shell import shell_word, unquoted
 from polity_cli.serf.listener import account_name
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word, unquoted
 from polity_cli.system.sudo import sudo_for
 
 _PREFIXES = "/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"

@@ -9,8 +9,8 @@ from collections.abc import Mapping, Sequence
 
 from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
-from polity_cli.core.consensus.shell import unquoted
 from polity_cli.errors import BadInput
+from polity_cli.system.shell import unquoted
 lazy from polity_cli.core.config.merge import merge_files
 
 DEFAULT_NAMESPACE = "polity"

@@ -23,10 +23,10 @@ from polity_cli.core.config.notify import NotifySettings, notify_settings
 from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.watch import WatchSettings, watch_settings
 from polity_cli.core.consensus.names import as_seen, composed
-from polity_cli.core.consensus.shell import unquoted
 from polity_cli.core.consensus.voter_change import MOST_VOTERS
 from polity_cli.errors import BadConfiguration, BadInput
 from polity_cli.system.host_port import split_port
+from polity_cli.system.shell import unquoted
 lazy from polity_cli.core.config.token_group import group_error
 
 DEFAULT_RPC_ADDR = "127.0.0.1:7373"

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from polity_cli.core.config.environment import SYSTEM_CONFIG, user_config_path
 from polity_cli.core.config.settings import Settings, load
 from polity_cli.core.consensus.names import invisible_in
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import PolityError
+from polity_cli.system.shell import shell_word
 
 
 def table_warning(settings: Settings, role: str, environ: Mapping[str, str] = os.environ) -> str | None:

@@ -5,8 +5,8 @@ import stat
 from contextlib import suppress
 
 from polity_cli.core.config.http import DEFAULT_PORT, HttpSettings
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration
+from polity_cli.system.shell import shell_line
 
 with suppress(ImportError):  # `polity_cli.testing` runs on any system
     import grp

@@ -35,7 +35,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from polity_cli.core.consensus import messages
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.messages import MAX_SERIAL, Refusal, Reply
-from polity_cli.core.consensus.shell import shell_word
+from polity_cli.system.shell import shell_word
 
 type Source = tuple[str, bytes]
 """A node's name, and the id of the voter on it."""

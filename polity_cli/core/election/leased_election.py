@@ -11,7 +11,6 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import uses as records
 from polity_cli.core.consensus.history import LEASE_OVER
 from polity_cli.core.consensus.operation import Outcome, Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.election import leases
@@ -27,6 +26,7 @@ from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, boottime_s, time
+from polity_cli.system.shell import shell_word
 from polity_cli.system.waits import waiting_for
 
 _STILL_ASKS = "the role moves once its holder has not asked for it for a whole lease"

@@ -3,10 +3,10 @@
 from polity_cli.core.client.sightings import STILL_HEARD
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.rollback import rollback_advice
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.fault_tolerance import advice
 from polity_cli.core.membership.voters import VoterListStatus
 from polity_cli.serf.member_status import MemberStatus
+from polity_cli.system.shell import shell_word
 
 
 def summary(voter_status: VoterListStatus) -> dict[str, object]:

@@ -8,7 +8,6 @@ from polity_cli.core.config.settings import namespace_option
 from polity_cli.core.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.quorum import QuorumRule, SimpleMajority
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.operations.bootstrap import bootstrap_with, known_record, record_of_others
 from polity_cli.core.operations.census import MemberCensus
@@ -25,6 +24,7 @@ from polity_cli.errors import (
 )
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.waits import waiting_for
 
 DEFAULT_MIN_VOTES = 2

@@ -35,7 +35,6 @@ from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.machine import Randomness
 from polity_cli.core.consensus.messages import NO_POLITY, Register, RunningLease
 from polity_cli.core.consensus.names import composed, forms_of
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import MAX_TERM, VOTER_LIST, Tenure, check_role
 from polity_cli.core.consensus.term_floor import floor_of
 from polity_cli.core.consensus.voter_list import VoterList
@@ -46,6 +45,7 @@ from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import BadInput, LedgerError, PolityError, Unfit
 from polity_cli.hints import option_or_variable
 from polity_cli.system import files
+from polity_cli.system.shell import shell_word
 
 _TIMESTAMP_FORMAT = "%Y%m%dT%H%M%SZ"
 _FOLLOWED = ".before-following-"

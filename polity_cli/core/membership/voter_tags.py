@@ -5,7 +5,6 @@ from contextlib import closing, suppress
 
 from polity_cli.core.client.local import entered_record
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, Settings
-from polity_cli.core.consensus.shell import shell_line, shell_option
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.membership.leave_record import LeaveRecord, LeaveStage
 from polity_cli.core.transport.endpoint import events_tag, tag_name
@@ -17,6 +16,7 @@ from polity_cli.errors import BadConfiguration, LedgerError
 from polity_cli.serf.config import read_serf_config
 from polity_cli.serf.tags import MAX_TAG_BYTES, excess_bytes
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_line, shell_option
 
 
 class VoterTags:

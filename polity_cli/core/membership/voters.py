@@ -18,7 +18,6 @@ from polity_cli.core.consensus.names import known_as
 from polity_cli.core.consensus.quorum import QuorumPercentage, QuorumRule
 from polity_cli.core.consensus.reconfiguration_state import ReconfigurationVerdict
 from polity_cli.core.consensus.rollback import rollback_advice
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.voter_change import VoterChange, change_for
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
 from polity_cli.core.membership.change import blocked, change_in_doubt, error_of_change
@@ -32,6 +31,7 @@ from polity_cli.core.wire.report import NodeReport
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 
 class VoterStatus(NamedTuple):

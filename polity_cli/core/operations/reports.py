@@ -5,12 +5,12 @@ from collections.abc import Collection, Mapping
 from math import inf
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.transport.port import ANSWER_S, Node
 from polity_cli.core.wire.report import CLEAR, REPORT, NodeReport, WorkReport
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, backoff_s, monotonic, time
 from polity_cli.system.disks import HUNG_S
+from polity_cli.system.shell import shell_word
 from polity_cli.system.waits import waiting_for
 
 NOW_S = 0.1

@@ -26,7 +26,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.core.voter.schema import (
     FAULTS,
     Damaged,
@@ -37,6 +36,7 @@ from polity_cli.core.voter.schema import (
 )
 from polity_cli.errors import LedgerError
 from polity_cli.system.forks import after_fork
+from polity_cli.system.shell import shell_line
 
 _MAX_LOG_BYTES = 64 * 4096
 """A longer log is checkpointed. A hook that alone has the ledger open reads the whole log for each query."""

@@ -10,7 +10,6 @@ import os
 from contextlib import suppress
 
 from polity_cli.core.config.paths import file_of
-from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.voter.machine_marks import (
     Marks,
     current_marks,
@@ -22,6 +21,7 @@ from polity_cli.core.voter.machine_marks import (
 )
 from polity_cli.errors import Unfit
 from polity_cli.system import files
+from polity_cli.system.shell import shell_option
 
 KIND = "machine"
 

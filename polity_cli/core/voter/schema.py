@@ -14,7 +14,6 @@ from contextlib import contextmanager, suppress
 from polity_cli.core.config.paths import escaped, file_of
 from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.messages import NO_POLITY
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.core.voter import indexes
 from polity_cli.core.voter.connection import LedgerConnection
@@ -22,6 +21,7 @@ from polity_cli.errors import BadInput, LedgerError, Unfit
 from polity_cli.hints import Hint, option_or_variable
 from polity_cli.system.clock import monotonic, random_bytes, sleep
 from polity_cli.system.locks import restrict_to_writers
+from polity_cli.system.shell import shell_line, shell_word
 from polity_cli.system.shortage import shortage
 
 SCHEMA_VERSION = 6

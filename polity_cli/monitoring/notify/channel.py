@@ -10,11 +10,11 @@ from contextlib import contextmanager
 
 from polity_cli.core.config.file import read_text
 from polity_cli.core.config.notify import URL_HINT, NotifySettings, is_url
-from polity_cli.core.consensus.shell import unquoted
 from polity_cli.monitoring.notify.message import Message, for_chat
 from polity_cli.roles.watch.http_client import BoundedRequests, post
 from polity_cli.roles.watch.sinks import CommandSink, DeliveryFailed
 from polity_cli.system.log import logger
+from polity_cli.system.shell import unquoted
 from polity_cli.system.stop import Stop
 
 _PLAIN_TEXT_TYPE = "text/plain; charset=utf-8"

@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterator, Mapping
 from math import inf
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.monitoring.notify.all_clear import may_be_hidden, outcome_of
 from polity_cli.monitoring.notify.journal import DeliveryStage, Incident, IncidentKind, Journal
 from polity_cli.monitoring.notify.snapshot import Moment, Retries, StatusSnapshot, find_row, is_unsettled
@@ -25,6 +24,7 @@ from polity_cli.roles.run.reasons import LEFT_HELD, WHY_LEFT_HELD
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, SlotOutcome
 from polity_cli.system.clock import backoff_s
+from polity_cli.system.shell import shell_word
 
 _CONFIRM_S = 3.0
 """A snapshot may be taken during a switchover, so an error and its absence must each last this long."""

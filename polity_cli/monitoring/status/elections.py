@@ -7,7 +7,6 @@ from typing import NamedTuple
 from polity_cli.core.client.explain import recall_command
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.messages import Leased
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.election import leases
@@ -20,6 +19,7 @@ from polity_cli.monitoring.status.node_problems import duration
 from polity_cli.monitoring.status.work import Level, Problem, RoleFacts, SeatFacts
 from polity_cli.monitoring.view.view import View
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_option, shell_word
 
 type _Key = tuple[str, Tenure]
 

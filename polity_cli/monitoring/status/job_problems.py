@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 
 from polity_cli.core.client.explain import recall_command
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.operations.holder_kinds import may_expire
 from polity_cli.core.operations.reports import clear_command
@@ -35,6 +34,7 @@ from polity_cli.roles.run.slots.runs import (
     slot_time,
 )
 from polity_cli.system.clock import utc
+from polity_cli.system.shell import shell_option, shell_word
 
 _FAILED_STATES = JobState.FAILED, JobState.CUT_OFF
 

@@ -4,13 +4,13 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from polity_cli.core.consensus.names import composed
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import NodeReport, Origin, Phase, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.schedules import ReportedSchedule
 from polity_cli.monitoring.status.work import Level, Problem, RoleFacts
 from polity_cli.monitoring.view.progress import progress_of_report
+from polity_cli.system.shell import shell_word
 
 
 class Miss(NamedTuple):

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator, Sequence
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.monitoring.status.interruptions import WorkInterruption, interruptions
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import Level, Problem, RoleFacts, SeatFacts, few
+from polity_cli.system.shell import shell_word
 
 _MIN_LOSSES = 3
 _LOSS_WINDOW_S = 3600

@@ -5,13 +5,13 @@ A drain is stored as a reserved role, so both are passed as `SeatFacts`, keyed b
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.membership.voter_tags import tag_deletion
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import FORGOTTEN_H, Level, Maintenance, Problem, RoleFacts, SeatFacts
 from polity_cli.monitoring.view.view import View
 from polity_cli.system.clock import utc
+from polity_cli.system.shell import shell_word
 
 LONG_LEAVE_S = 180
 """Three times the default timeout of `polity leave`. A node is normally terminated right after it."""

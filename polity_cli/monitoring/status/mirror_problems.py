@@ -5,7 +5,6 @@ In this module a `replica` is the report from one of the two DRBD nodes.
 
 from collections.abc import Sequence
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.mirrors import DiskMatch, MirrorState, has_mirror, out_of_sync_warning
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import (
@@ -19,6 +18,7 @@ from polity_cli.monitoring.status.work import (
 )
 from polity_cli.system.clock import utc
 from polity_cli.system.manual import manual_page
+from polity_cli.system.shell import shell_word
 
 _REPLACE_DISK_HINT = 'see "Replace a disk" in {recipe}. Never erase a disk that has the only up-to-date copy'
 _RESYNC_HINT = "keep both nodes up until the resync has finished"

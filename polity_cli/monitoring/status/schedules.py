@@ -6,7 +6,6 @@ from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.report import Origin
 from polity_cli.errors import BadInput
 from polity_cli.monitoring.status.kinds import ProblemKind
@@ -16,6 +15,7 @@ from polity_cli.roles.run.slots.attempts import split_attempt
 from polity_cli.roles.run.slots.cron import is_same_run, next_slot, slot_of, time_of, times_of, zone_named
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, missed_after_s, slot_time
 from polity_cli.system.clock import DAY_S
+from polity_cli.system.shell import shell_word
 
 _ROLLOUT_S = 900
 """How long an operator or a playbook may take to run `polity job add` on the next node."""

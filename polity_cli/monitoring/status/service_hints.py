@@ -10,13 +10,13 @@ standbys.
 import re
 
 from polity_cli.core.consensus.history import UNHEALTHY
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.operations.reports import clear_command
 from polity_cli.core.wire.report import Origin, Phase, WorkReport
 from polity_cli.monitoring.status.work import RoleFacts, SeatFacts, few
 from polity_cli.monitoring.view.standbys import standbys
 from polity_cli.roles.run.reasons import Cause, cannot_run, ending_of
+from polity_cli.system.shell import shell_line, shell_word
 
 _UNIT_FAILURE = re.compile(r"(\S+) (?:has ended|did not start): ")
 _NOT_ABOUT_DATA = re.compile(r"(?:status|ended with) (?:0|12[67]|2[0-4]\d)\b|oom-kill|resources")

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.wire.report import LONGEST_START_S
 from polity_cli.monitoring.status import service_hints
@@ -13,6 +12,7 @@ from polity_cli.monitoring.status.service_state import ServiceCase
 from polity_cli.monitoring.status.work import Level, Problem, RoleFacts, Service, ServiceState
 from polity_cli.monitoring.view.progress import ProgressState, progress_of_report
 from polity_cli.monitoring.view.role_uses import HAND_OVER_S
+from polity_cli.system.shell import shell_word
 
 
 def evaluate_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Problem]]:

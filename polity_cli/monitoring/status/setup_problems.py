@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Mapping
 from itertools import combinations
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.accounts import SAME_IDS_HINT, describe_different_ids
 from polity_cli.core.wire.managed_services import (
     Effect,
@@ -16,6 +15,7 @@ from polity_cli.core.wire.report import NodeReport, Origin, Phase, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.node_problems import grouped
 from polity_cli.monitoring.status.work import Level, Problem
+from polity_cli.system.shell import shell_word
 
 _DATA_DISK_PROBLEMS = {
     Effect.UNWRITABLE: (Level.ERROR, ProblemKind.DATA_UNWRITABLE, "cannot write to its disk"),

@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator, Mapping
 
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.wire.report import NodeReport, Origin, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import FORGOTTEN_H, Level, Problem, RoleFacts, SeatFacts
 from polity_cli.monitoring.view.progress import progress_of_report
+from polity_cli.system.shell import shell_line, shell_word
 
 
 def with_pins(facts: RoleFacts) -> RoleFacts:

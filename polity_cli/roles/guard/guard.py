@@ -26,7 +26,6 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from polity_cli.core.consensus.names import composed
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.consensus.tenure import MAX_TERM, check_role, check_visible
 from polity_cli.errors import BadInput, GuardBusy, GuardError, TermRefused
 from polity_cli.roles.guard import state_file
@@ -34,6 +33,7 @@ from polity_cli.roles.guard.state_file import GuardState
 from polity_cli.system import files, locks, processes
 from polity_cli.system.clock import monotonic
 from polity_cli.system.process_exit import process_exit
+from polity_cli.system.shell import shell_line, shell_word
 
 _MIN_WAIT_S = 0.2
 """Even with --wait 0, wait long enough for `polity guard --show` to unlock FILE.running."""

@@ -15,10 +15,10 @@ import stat
 from binascii import crc32
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.consensus.tenure import MAX_TERM
 from polity_cli.errors import GuardError
 from polity_cli.system import files
+from polity_cli.system.shell import shell_option
 
 _HEADER = "polity guard "
 _VERSION = 1

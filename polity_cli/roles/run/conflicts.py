@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.seats import Seating, all_held
@@ -14,6 +13,7 @@ from polity_cli.errors import BadInput, Busy, LostElection
 from polity_cli.hints import ANOTHER_RUN, Hint
 from polity_cli.roles.run.halts import ask_for_halts, describe_halt, halt_hint
 from polity_cli.roles.run.spec import RunSpec
+from polity_cli.system.shell import shell_word
 
 
 class HolderInDoubt(LostElection):

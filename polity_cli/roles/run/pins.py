@@ -20,7 +20,6 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import PINNED, Tenure
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.merged_queues import has_left, merged_places
@@ -29,6 +28,7 @@ from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.wire.report import NodeReport, Origin
 from polity_cli.errors import Pinned
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 # These reasons are stored in the log of a work lock, so they must not change.
 PIN = "pinned"

@@ -1,7 +1,6 @@
 """Records whether a role is a service, a job or a lock, so `polity status` knows what should be running."""
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses
@@ -14,6 +13,7 @@ from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_word
 
 
 class RecordedAsElection(BadInput):

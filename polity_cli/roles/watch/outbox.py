@@ -18,13 +18,13 @@ from weakref import WeakValueDictionary
 
 from polity_cli.core.client.addresses import Contact, no_contact
 from polity_cli.core.consensus.names import as_seen, composed
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.errors import BadConfiguration, Busy
 from polity_cli.roles.watch import state_file
 from polity_cli.roles.watch.sink_state import RoleChange, SinkState
 from polity_cli.roles.watch.state_file import StateFile, WatchState
 from polity_cli.system import locks
 from polity_cli.system.files import make_private_folder
+from polity_cli.system.shell import shell_line
 
 __all__ = ["Outbox", "RoleChange", "pending_changes"]
 

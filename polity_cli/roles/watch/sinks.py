@@ -14,12 +14,12 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from polity_cli.core.consensus.shell import shell_line
 from polity_cli.roles.watch.outbox import RoleChange
 from polity_cli.system import locks, precedence, processes
 from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.log import logger
 from polity_cli.system.process_exit import process_exit
+from polity_cli.system.shell import shell_line
 from polity_cli.system.stop import Stop
 from polity_cli.system.threads import run_in_thread
 

@@ -3,11 +3,11 @@
 from collections.abc import Iterable
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.holder_kinds import has_run_command
 from polity_cli.errors import StillWorking
 from polity_cli.hints import Hint
 from polity_cli.services.maintenance.retry_loop import operation_deadline
+from polity_cli.system.shell import shell_word
 
 _FORCE = Hint("--force", for_library="force=True")
 

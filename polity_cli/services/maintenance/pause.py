@@ -15,7 +15,6 @@ from polity_cli.core.client.explain import never_held
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Purpose, Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, Tenure, check_role
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
@@ -46,6 +45,7 @@ from polity_cli.services.maintenance.retry_loop import (
 )
 from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, LOCK_MAY_FINISH
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.stop import Stop
 
 _WAIT_OR_FORCE = WAIT_LONGER + Hint(

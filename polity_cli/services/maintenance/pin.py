@@ -12,7 +12,6 @@ from polity_cli.core.client.explain import never_held
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Purpose
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure, check_role
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.active_roles import read_active
@@ -39,6 +38,7 @@ from polity_cli.services.maintenance.retry_loop import (
     operation_deadline,
     tenure_or_raise,
 )
+from polity_cli.system.shell import shell_word
 
 
 class Pinning:

@@ -8,7 +8,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from polity_cli.core.consensus.history import HistoryEntry, unhealthy_streak
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.wire.report import STEADY_S, Origin, Phase, WorkReport
@@ -20,6 +19,7 @@ from polity_cli.monitoring.view.progress import ProgressState, ServiceProgress, 
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run import disk_pins
 from polity_cli.services.maintenance.retry_loop import Obstacle
+from polity_cli.system.shell import shell_option, shell_word
 
 WAIT_FOR_NODE_HINT = WAIT_LONGER + "; `polity status` shows what the node is doing"
 _RECOVERED_S = 60.0

@@ -4,7 +4,6 @@ report.
 
 from polity_cli.core.client.explain import leaving_error
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.drains import drained
 from polity_cli.errors import BadInput, PolityError, StillWorking
 from polity_cli.hints import Hint
@@ -13,6 +12,7 @@ from polity_cli.monitoring.view.policy import Ruling
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run import pins
 from polity_cli.services.maintenance.retry_loop import operation_deadline
+from polity_cli.system.shell import shell_word
 
 
 def enforce(session: Session, view: View, seat: str, result: Ruling, warnings: list[str]) -> Objection | None:

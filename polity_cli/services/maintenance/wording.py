@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.hints import WAIT_LONGER, Hint
+from polity_cli.system.shell import shell_word
 
 LOCK_MAY_FINISH = "and is allowed to finish as a lock"
 HOW_TO_MARK_A_SERVER = "A server never finishes, so mark it with `--service`, or `service=True` in Python"

@@ -6,7 +6,7 @@ import pytest
 
 from polity_cli.agent.install.crontab import Crontab
 from polity_cli.errors import BadInput, Unfit
-from polity_cli.services.jobs.crontab import CronUnavailable, read_crontab, write_crontab
+from polity_cli.system.crontab import CronUnavailable, read_crontab, write_crontab
 from tests.support.homes import home as home
 
 pytestmark = pytest.mark.usefixtures("home")

@@ -13,7 +13,8 @@ from polity_cli.agent.restart import record_redirect, record_state_dir
 from polity_cli.core.config.settings import load
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.errors import BadConfiguration, BadInput
-from polity_cli.services.jobs import cron_daemon, environment
+from polity_cli.jobs.definitions import environment
+from polity_cli.jobs.schedulers.cron import cron_daemon
 from tests.support.homes import add_ledger
 from tests.support.homes import config_files as config_files
 from tests.support.homes import home as home

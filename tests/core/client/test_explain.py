@@ -9,11 +9,11 @@ import pytest
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.quorum import SimpleMajority
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.consensus.voter_list import Enrolled, VoterList, first_record
 from polity_cli.core.transport.port import Node
 from polity_cli.errors import GuardFailed, LostElection, NoQuorum, OutcomeUnknown, PolityError, RoleUnfilled
+from polity_cli.system.shell import shell_word
 from tests.proofs.simulator.cluster import node_names
 from tests.proofs.simulator.voter_lists import voter_id
 

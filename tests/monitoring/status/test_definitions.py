@@ -7,8 +7,8 @@ import pytest
 from polity_cli.cli.jobs.job import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.core.wire.report import WorkReport, described, options_of
-from polity_cli.services.jobs.inventory import report_of
-from polity_cli.services.jobs.unit_files import JobUnits
+from polity_cli.jobs.inventory import report_of
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from tests.monitoring.status.evidence import ADDED, MANAGED_SERVICE, judged, node
 from tests.monitoring.status.facts import NOW, held, job, service

@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from polity_cli.core.consensus.shell import shell_line, shell_option, shell_word
+from polity_cli.system.shell import shell_line, shell_option, shell_word
 from tests.project.docs.command_lines import ROOT
 
 SOURCES = sorted((ROOT / "polity_cli").rglob("*.py"))

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 RECORD = "--shell 'echo $POLITY_ROLE $POLITY_NODE >>/run/shared/runs'"
 STAMP = "/var/lib/systemd/timers/stamp-polity-job@{}.timer"
 TELLS_LATE_FROM_ON_TIME = """
-from polity_cli.services.jobs.timer_stamp import JobUnits, time, was_active_at
+from polity_cli.jobs.schedulers.timers.timer_stamp import JobUnits, time, was_active_at
 assert [was_active_at(JobUnits("new"), time() - ago_s) for ago_s in (0, 600)] == [True, False]
 """
 

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from polity_cli.core.client.explain import recall_command
 from polity_cli.core.consensus.drain_marks import drained_in, roles_in
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import PREFIX, is_lock, lock_of
 from polity_cli.core.membership.rescue import Inheritance, Rescued
+from polity_cli.system.shell import shell_word
 
 _DISSOLVE = "polity dissolve --yes"
 _MIRROR = " mirror "

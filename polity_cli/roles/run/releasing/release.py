@@ -3,7 +3,6 @@
 import signal
 from contextlib import suppress
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import usable_reason
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import Halt
@@ -17,6 +16,7 @@ from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.stages import RunProgress
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_word
 
 _RESOURCE_ERRORS = (OSError, MemoryError)
 """Raised when open files or memory run out. Such an error must not hide the command's exit code."""

@@ -25,7 +25,6 @@ from polity_cli.core.client.follow import Follower
 from polity_cli.core.client.session import Session, SessionOptions
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.core.consensus.operation import Verdict
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.slot import check_slot, is_after
 from polity_cli.core.consensus.tenure import VACANT, Tenure
 from polity_cli.core.operations import own_voter
@@ -62,6 +61,7 @@ from polity_cli.roles.run.slots.runs import (
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import Deadline, backoff_s, monotonic
+from polity_cli.system.shell import shell_word
 
 _WAIT_FOR_OTHERS_S = 60.0
 """How long an ineligible node waits for another node to use the slot. A timer may start a minute late.

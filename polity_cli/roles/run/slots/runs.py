@@ -16,7 +16,6 @@ from polity_cli.core.client.explain import slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, merged
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.core.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.core.operations import own_voter
@@ -30,6 +29,7 @@ from polity_cli.roles.run.slots.slot_user import SlotUser, command_digest, split
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot, slot_name
 from polity_cli.roles.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, time, utc
+from polity_cli.system.shell import shell_word
 
 SHARED_ROLE_HINT = Hint(
     "a role runs only one command per scheduled time: give this job a role of its own",

@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.wire.fence import Fence
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import Unfit
@@ -21,6 +20,7 @@ from polity_cli.services.units.resources.kinds.registry import kind_of
 from polity_cli.services.units.resources.mounts import Mount
 from polity_cli.services.units.storage.registry import storage_of
 from polity_cli.system.manual import manual_page
+from polity_cli.system.shell import shell_option
 from polity_cli.system.systemd import State
 
 

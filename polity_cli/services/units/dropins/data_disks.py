@@ -11,12 +11,12 @@ import signal
 import subprocess
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import Unfit
 from polity_cli.services.units.resources import mount_table
 from polity_cli.services.units.resources.mounts import point_of
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 
 _TIMEOUT_S = 10.0
 """The timeout for one probe. A busy NFS server may need several seconds to answer."""

@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.fence import Fence
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import BadInput, Unfit
@@ -26,6 +25,7 @@ from polity_cli.services.units.resources.kinds.registry import kind_of
 from polity_cli.services.units.resources.parts import is_umbrella, loosely_bound, parts_of
 from polity_cli.services.units.storage.registry import storage_of
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import LoadState, ServiceType, State, UnitFileState
 from polity_cli.system.unit_files import DROP_IN, read
 

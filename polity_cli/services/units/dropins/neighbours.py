@@ -5,7 +5,6 @@ import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import Unfit
 from polity_cli.services.units.definition import Definition, is_mount
@@ -19,6 +18,7 @@ from polity_cli.services.units.resources.mounts import Mount, is_system_mount_po
 from polity_cli.services.units.resources.parts import parts_of
 from polity_cli.services.units.resources.states import is_task
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import LoadState, ServiceType, State
 
 _NEEDS = ("Requires", "BindsTo", "Requisite", "Wants")

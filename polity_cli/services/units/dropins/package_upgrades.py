@@ -12,9 +12,9 @@ import re
 from collections.abc import Iterator, Mapping
 from glob import glob
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import read
 

@@ -19,7 +19,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from math import inf
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.services.units.resources import cgroup
 from polity_cli.services.units.resources.states import time_of
@@ -27,6 +26,7 @@ from polity_cli.system import files, logind, processes, systemd
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.logind import LoginSession
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import State, SubState
 from polity_cli.system.unit_files import read
 

@@ -5,11 +5,11 @@ systemd does not record who asked for a start, so polity cannot tell such a star
 
 from collections.abc import Iterator, Mapping
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.resources import parts
 from polity_cli.services.units.resources.kinds.interface import related
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import State, is_down
 
 PROPERTIES = ("WantedBy", "RequiredBy", "UpheldBy", "TriggeredBy")

@@ -6,7 +6,6 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.names import known_as
-from polity_cli.core.consensus.shell import shell_option
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, check_name
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.drains import check_unreserved
@@ -27,6 +26,7 @@ from polity_cli.services.units.setup import address_conflicts, disk_fence, role_
 from polity_cli.services.units.setup.supervisor_state import running_supervisor_commands
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_option
 from polity_cli.system.stop import Stop
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import DROP_IN, read

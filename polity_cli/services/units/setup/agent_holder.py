@@ -4,10 +4,10 @@ That agent runs nothing, so its tenure is no reason to stop the service on this 
 """
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.holder_kinds import was_won_by_failover
 from polity_cli.errors import Unfit
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 
 def check_not_held_by_agent(session: Session, role: str, deadline: Deadline) -> None:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.operations.reports import active_nodes, read_reports, remaining_resources
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.wire.fence import Fence
@@ -22,6 +21,7 @@ from polity_cli.services.units.dropins import inspection
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_option, shell_word
 from polity_cli.system.systemd import is_down
 
 _ASK_S = 2 * ANSWER_S

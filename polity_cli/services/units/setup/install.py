@@ -5,7 +5,6 @@ If it is interrupted, the same `add` command completes it.
 
 import os
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.errors import Unfit
 from polity_cli.roles.run import reasons
 from polity_cli.services.units.definition import Definition
@@ -19,6 +18,7 @@ from polity_cli.services.units.supervisor import adoption, control
 from polity_cli.services.units.supervisor.control import ControlCommand
 from polity_cli.system import needrestart, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import ActiveState
 from polity_cli.system.unit_files import FileChanges, apply, read
 

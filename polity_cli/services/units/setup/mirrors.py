@@ -5,7 +5,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.wire.fence import Fence
@@ -21,6 +20,7 @@ from polity_cli.services.units.storage.mirror.resources import Resource
 from polity_cli.services.units.storage.mirror.rules import Current, DiskState
 from polity_cli.services.units.storage.mirror.storage import MirrorStorage
 from polity_cli.system.clock import Deadline, utc
+from polity_cli.system.shell import shell_word
 
 
 def resource_of(definition: Definition) -> Resource | None:

@@ -6,7 +6,6 @@ This asks the local supervisor and not the cluster, because a node without `poli
 from enum import StrEnum
 from typing import NamedTuple
 
-from polity_cli.core.consensus.shell import shell_line, shell_word
 from polity_cli.core.wire.report import STEADY_S
 from polity_cli.errors import Unfit
 from polity_cli.monitoring.view.progress import ProgressState
@@ -20,6 +19,7 @@ from polity_cli.services.units.setup import reloading
 from polity_cli.services.units.setup.supervisor_state import SupervisorState, look_at
 from polity_cli.services.units.supervisor.record import Mode
 from polity_cli.system.clock import Deadline, monotonic
+from polity_cli.system.shell import shell_line, shell_word
 from polity_cli.system.stop import Stop
 from polity_cli.system.waits import waiting_for
 

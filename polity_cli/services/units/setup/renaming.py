@@ -1,7 +1,6 @@
 """Retires the former role of a renamed service, which `polity status` would otherwise report as down."""
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations import uses
 from polity_cli.core.operations.retirement import other_users, retire_if_last
 from polity_cli.errors import PolityError
@@ -9,6 +8,7 @@ from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.units.managed_service import SupervisorCommand
 from polity_cli.services.units.setup.supervisor_state import session_for
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 
 def retire_former_role(former: SupervisorCommand, new: SupervisorCommand) -> str:

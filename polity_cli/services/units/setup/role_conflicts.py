@@ -4,7 +4,6 @@ import os
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_option, shell_word
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import uses
@@ -28,6 +27,7 @@ from polity_cli.services.units.resources import disks
 from polity_cli.services.units.setup import mirrors
 from polity_cli.system.clock import Deadline
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_option, shell_word
 
 
 def check(session: Session, service: ManagedService, definition: Definition, deadline: Deadline) -> list[str]:

@@ -7,7 +7,6 @@ from typing import NamedTuple
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings, load
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.operations.seats import seat_names
 from polity_cli.core.wire.report import Phase, WorkReport
 from polity_cli.errors import PolityError, Unfit
@@ -20,6 +19,7 @@ from polity_cli.services.units.supervisor.record import Mode, Record
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline, monotonic, sleep
 from polity_cli.system.disks import HUNG_S
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import State, SubState, is_down
 from polity_cli.system.unit_files import read
 from polity_cli.system.waits import waiting_for

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations import uses
@@ -19,6 +18,7 @@ from polity_cli.services.units.managed_service import ManagedService, service_of
 from polity_cli.services.units.setup.supervisor_state import state_of
 from polity_cli.system import files, systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 
 
 class BlockedWork(NamedTuple):

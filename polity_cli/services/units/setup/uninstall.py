@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.retirement import other_users
 from polity_cli.core.operations.seats import seat_names
@@ -28,6 +27,7 @@ from polity_cli.services.units.supervisor import control
 from polity_cli.services.units.supervisor.control import ControlCommand
 from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_word
 from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read
 
 

@@ -6,7 +6,6 @@ from math import inf
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import BadInput, PolityError, StillWorking, Unfit
 from polity_cli.services.units.definition import Definition
@@ -18,6 +17,7 @@ from polity_cli.services.units.storage.reservations import Key, ReservationTaken
 from polity_cli.services.units.storage.scsi import ScsiDisk
 from polity_cli.system.clock import boottime_s
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_word
 
 _SEARCH_INTERVAL_S = 60.0
 """The interval between searches for the disks while they are healthy. A volume group may gain disks."""

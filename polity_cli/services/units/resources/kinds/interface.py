@@ -4,7 +4,6 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping
 from typing import Protocol
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.managed_service import ManagedService
@@ -12,6 +11,7 @@ from polity_cli.services.units.resources.mounts import Mount
 from polity_cli.services.units.resources.observation import ResourceObservation
 from polity_cli.services.units.resources.stop_steps import StopSteps
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import ActiveState, LoadState, State, is_down
 
 

@@ -5,7 +5,6 @@ import signal
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from polity_cli.core.consensus.shell import shell_word
 from polity_cli.core.wire.managed_services import RUNS_POLITY, Effect, ServiceProblem
 from polity_cli.errors import BadInput
 from polity_cli.services.units.definition import Definition
@@ -20,6 +19,7 @@ from polity_cli.services.units.resources.stop_steps import LONGEST_RETRY_S, Stop
 from polity_cli.system import processes, systemd
 from polity_cli.system.clock import monotonic
 from polity_cli.system.log import logger
+from polity_cli.system.shell import shell_word
 from polity_cli.system.systemd import ActiveState, ServiceType, State, SubState, UnitResult, is_down
 
 _LEFTOVER_GRACE_S = 4.0

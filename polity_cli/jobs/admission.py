@@ -1,0 +1,234 @@
+"""Checks for `polity job add` that a job can run on this node, and does not conflict with the cluster."""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+from collections.abc import Callable, Container
+from datetime import UTC
+
+from polity_cli.core.client.session import Session
+from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.names import composed
+from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.operations import holder_kinds, uses
+from polity_cli.core.operations.reports import read_reports
+from polity_cli.core.wire.managed_services import managed_services_by_role
+from polity_cli.core.wire.report import WorkReport
+from polity_cli.errors import BadInput, NotStarted, PolityError, Unfit
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.definitions.schedule import Schedule
+from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.running import program
+from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
+from polity_cli.roles.run.slots.cron import current_datetime, slot_at
+from polity_cli.services.units.managed_service import service_of_role
+from polity_cli.services.units.resources import starters
+from polity_cli.system import systemd
+from polity_cli.system.clock import Deadline
+from polity_cli.system.shell import shell_line, shell_word
+
+type Warn = Callable[[str], object]
+_SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
+"""A crontab command that starts with one of these words needs a shell."""
+_SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
+"""The shells in which -n is known to check the syntax. It could mean anything to another program."""
+
+
+def check_command(job: JobDefinition, warn: Warn) -> None:
+    """Raise PolityError if the job's command cannot start. This sets our own PATH to that of a job."""
+    program.account_of(job.user)
+    name = job.argv[0]
+    shell_program = shutil.which(name)
+    os.environ["PATH"] = program.PATH
+    job_program = shutil.which(name, path=job.variables.get("PATH"))
+    try:
+        program.check_startable(job)
+    except PolityError as error:
+        if isinstance(error, NotStarted) and not job_program:
+            error.hint = _not_found_hint(name, shell_program) or error.hint
+        may_be_on_its_disk = os.path.isabs(name) or "PATH" in job.variables or job_program
+        if not (job.with_service and may_be_on_its_disk):
+            raise
+        warn(f"{error}. You can ignore this if it is on a disk that {job.with_service} mounts")
+    if shell_program and job_program and not os.path.samefile(shell_program, job_program):
+        warn(f"the job runs {job_program}, while your shell runs {shell_program}")
+    if any("\\%" in word for word in job.argv):
+        warn(
+            "the command contains \\%, which is only needed in a crontab. A job keeps the backslash, so "
+            "write % alone"
+        )
+    if error_text := _syntax_error(job):
+        warn(f"the command seems to have a shell syntax error, so check its quotes: {error_text}")
+
+
+def _syntax_error(job: JobDefinition) -> str:
+    """Return the shell's syntax error for the --shell script, or "", without running the script.
+
+    The error may be a false alarm, for example if the script uses `shopt -s extglob`.
+    """
+    if job.script is None or job.argv[0] not in _SYNTAX_CHECKING_SHELLS:
+        return ""
+    try:
+        done = subprocess.run(
+            [job.argv[0], "-n", "-c", "--", job.script],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+            env={},
+        )
+    except OSError:  # `check_startable` has already reported this
+        return ""
+    return " ".join(done.stderr.split()) if done.returncode else ""
+
+
+def pipeline_error(job: JobDefinition) -> BadInput | None:
+    """Return an error if the job's script has a pipeline, and does not say which of its failures count."""
+    if (
+        job.script is None
+        or "pipefail" in job.script
+        or "SHELL" in job.env_names
+        or not _has_pipe(job.script)
+    ):
+        return None
+    return BadInput(
+        f"{job.role} has a pipeline, so a run would count as done even if its first command fails",
+        hint="add `--env SHELL=/bin/bash`, and start the command with `set -o pipefail;`. If only the last "
+        "command matters, add `--env SHELL=/bin/sh`",
+    )
+
+
+def _has_pipe(script: str) -> bool:
+    """Return whether a script has a | that is not quoted, escaped, or part of || or >|."""
+    # With | as the only separator, a quoted '|' stays inside a token instead of looking like the operator.
+    lexer = shlex.shlex(re.sub(r"\|\||>\|", ";", script), posix=True)
+    lexer.whitespace, lexer.whitespace_split, lexer.commenters = "|", True, ""
+    try:
+        lexer.get_token()
+    except ValueError:  # an unclosed quote hides the rest
+        return False
+    return bool(lexer.instream.read(1))
+
+
+def _not_found_hint(name: str, shell_program: str | None) -> str:
+    if shell_program:
+        return f"a job does not inherit your PATH: use the full path, {shell_line([shell_program])}"
+    if name in _SHELL_WORDS or " " in name:
+        return "only a shell can run that: put the whole command in single quotes after --shell"
+    if "=" in name and "/" not in name.partition("=")[0]:
+        return f"to set a variable, put {shell_line(['--env', name])} before the command"
+    return ""
+
+
+def check_node(job: JobDefinition, settings: Settings, managed: Container[str], warn: Warn) -> None:
+    """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
+    if not job.in_crontab:
+        _check_timer(job.schedule)
+    if job.role in managed:
+        raise _role_is_service_error(job.role)
+    old = stored_job(job.role)
+    if old is not None and not belongs_to(old, settings):
+        raise BadInput(
+            f"this machine already has a job {job.role} for another namespace or another Serf agent",
+            hint="choose another name, or first use `polity job remove`",
+        )
+    if job.with_service and (service := service_of_role(job.with_service)):
+        for warning in starters.warnings(service.definition()):
+            warn(warning)
+
+
+def _check_timer(schedule: Schedule) -> None:
+    """Raise BadInput unless systemd understands the schedule. A timer would just skip a wrong line."""
+    hint = "use --time-zone with a name from `timedatectl list-timezones`, such as Europe/Berlin"
+    if schedule.zone in ("", "localtime"):
+        raise BadInput("cannot determine the name of this machine's time zone", hint=hint)
+    try:
+        systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, current_datetime(UTC)))
+    except Unfit as error:
+        raise BadInput(f"systemd does not accept the schedule {schedule}: {error}", hint=hint) from None
+
+
+def check_cluster(
+    session: Session, job: JobDefinition, managed: Container[str], warn: Warn, deadline: Deadline
+) -> dict[str, WorkReport]:
+    """Check the job's role with the cluster, and return what other nodes report of it. Raises PolityError."""
+    role = job.role
+    tenure = session.tenure_of(role, deadline=deadline)
+    if _is_recorded_as_service(session, role, deadline):
+        raise _role_is_service_error(role)
+    _check_no_election(session, role, tenure, deadline)
+    next_time = job.schedule.next(current_datetime(UTC))
+    if tenure.has_had(slot_at(int(next_time.timestamp()))):
+        warn(
+            f"{role} has already run for the slot {tenure.slot}, so all runs scheduled before that will be "
+            "skipped. Check the clocks, or choose another name"
+        )
+    if tenure.is_paused:
+        warn(f"{role} is paused until `polity resume {shell_word(role)}`")
+    reports = read_reports(session, roles=[role])
+    if managed_services_by_role(reports):  # the voters have no record of a service that never had a holder
+        raise _role_is_service_error(role)
+    if _has_new_with_option(job) and job.with_service not in managed:
+        _check_service(session, job, deadline)
+    others = {
+        node: report.work[0] for node, report in reports.items() if report.work and node != session.node
+    }
+    if (error := pipeline_error(job)) and not others and stored_job(role) is None:
+        use = uses.read(session, role, deadline)
+        if use is None or use.kind is not Kind.JOB:  # otherwise a node that does not answer may have the job
+            raise error
+    return others
+
+
+def _check_no_election(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> None:
+    """Raise BadInput if the role belongs to an election, whose holder would never let the job run."""
+    quoted = shell_word(role)
+    steps = f"`polity forget {quoted}`"
+    if holder_kinds.is_held_by_election(session, role, role, tenure, deadline):
+        cause = f"{tenure.holder} holds it through an election"
+        steps = f"`polity resign {quoted}` on {tenure.holder}, and then {steps}"
+    elif uses.is_election(session, role, deadline):
+        cause = "it is recorded as an election"
+    else:
+        return
+    raise BadInput(
+        f"{role} cannot be a job, because {cause}; nothing was changed",
+        hint=f"choose another name, or end the election: first delete `polity elect {quoted}` from the "
+        f"crontabs and timers of all nodes. Then run {steps}, and add the job again",
+    )
+
+
+def _has_new_with_option(job: JobDefinition) -> bool:
+    """Return whether the --with value is new on this node. Adding an existing job again must not fail."""
+    old = stored_job(job.role)
+    return bool(job.with_service) and (old is None or old.with_service != job.with_service)
+
+
+def _check_service(session: Session, job: JobDefinition, deadline: Deadline) -> None:
+    """Raise BadInput unless the voters or a node know the role of --with as a service."""
+    if _is_recorded_as_service(session, session.name_of(job.with_service, deadline=deadline), deadline):
+        return
+    all_work = [work for report in read_reports(session).values() for work in report.work]
+    services = sorted({composed(work.role) for work in all_work if work.kind == Kind.SERVICE})
+    if job.with_service in services:
+        return
+    known = f"The known services are {', '.join(services)}" if services else "No node reports a service"
+    raise BadInput(
+        f"{job.role} cannot run with {job.with_service}, which is not the role of a service",
+        hint=f"add that service first, or correct --with. {known}",
+    )
+
+
+def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> bool:
+    use = uses.read(session, role, deadline)
+    return use is not None and use.kind is Kind.SERVICE
+
+
+def _role_is_service_error(role: str) -> BadInput:
+    return BadInput(
+        f"{role} is the role of a service, so a job cannot use that name",
+        hint=f"choose another name. If that service no longer exists, run `polity forget {shell_word(role)}`",
+    )

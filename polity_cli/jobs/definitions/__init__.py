@@ -1,0 +1,1 @@
+"""Defines what a job is: its schedule, its command and its variables."""

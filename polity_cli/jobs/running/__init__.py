@@ -1,0 +1,1 @@
+"""Runs a job's command as cron would, and captures its output."""

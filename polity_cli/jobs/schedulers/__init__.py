@@ -1,0 +1,1 @@
+"""Stores a node's jobs, and has systemd or cron start them."""

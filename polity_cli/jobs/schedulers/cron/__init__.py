@@ -1,0 +1,1 @@
+"""Starts a user's jobs from that user's crontab."""

@@ -1,0 +1,73 @@
+"""Stores a job that a user's crontab starts, in a directory of that user.
+
+One private file has the arguments of `polity job supervise`, as a unit does, and the values of --env. Later
+versions must be able to read it.
+"""
+
+import json
+import os
+from contextlib import suppress
+from typing import NamedTuple
+
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.schedulers.names import DEFINITION_FILE, crontab_folder, crontab_names
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
+from polity_cli.system.clock import time
+from polity_cli.system.unit_files import read
+
+
+class JobFile(NamedTuple):
+    """The files of one job. `name` is that of `JobUnits`, and `home` is empty for this user's own jobs."""
+
+    name: str
+    home: str = ""
+
+    @staticmethod
+    def of(role: str, home: str = "") -> JobFile:
+        return JobFile(JobUnits.of(role).name, home)
+
+    @staticmethod
+    def all() -> list[JobFile]:
+        """List this user's jobs on this machine."""
+        return [JobFile(name) for name in crontab_names()]
+
+    @property
+    def folder(self) -> str:
+        return f"{crontab_folder(self.home)}/{self.name}"
+
+    @property
+    def path(self) -> str:
+        return f"{self.folder}/{DEFINITION_FILE}"
+
+    @property
+    def output_folder(self) -> str:
+        return f"{self.folder}/output"
+
+    def exists(self) -> bool:
+        return os.path.exists(self.path)
+
+    def definition(self) -> JobDefinition | None:
+        """Read the job. Returns None if its file is missing, or not as polity wrote it."""
+        with suppress(ValueError, LookupError, TypeError, AttributeError):
+            stored = json.loads(read(self.path))
+            if job := JobDefinition.of(stored["args"]):
+                complete = job._replace(env=tuple(stored["env"]), in_crontab=True)
+                return complete if complete.env_names == job.env_names and not complete.lacks_values else None
+        return None
+
+    def note_start(self) -> None:
+        """Record that cron has started the job. The agent can then watch cron without asking it."""
+        now_s = time()
+        with suppress(OSError), open(f"{self.folder}/started", "a") as stamp:
+            os.utime(stamp.fileno(), (now_s, now_s))  # a file server may have another clock
+
+    def started_at(self) -> float:
+        """Return the Unix time of the latest `note_start`, or 0."""
+        with suppress(OSError):
+            return os.path.getmtime(f"{self.folder}/started")
+        return 0.0
+
+
+def text_of(job: JobDefinition) -> str:
+    """Return the text of `JobFile.path`."""
+    return json.dumps({"args": job.args(), "env": job.env}, indent=1) + "\n"

@@ -1,0 +1,50 @@
+"""Keeps the removal of a job or service from killing a run. A job that only waits prevents nothing."""
+
+from collections.abc import Iterable
+from math import inf
+
+from polity_cli.core.consensus.names import composed
+from polity_cli.errors import StillWorking
+from polity_cli.jobs.schedulers.running import runner_of, runs_in_unit
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
+from polity_cli.services.units import job_lock
+from polity_cli.services.units.managed_service import ManagedService
+
+
+def check_not_running_in_unit(role: str) -> None:
+    """Raise StillWorking if one of the job's systemd units is running its command."""
+    units = JobUnits.of(role)
+    if runs_in_unit(units):
+        # After a run that has outlasted its interval, the timer would start the next one at once.
+        stop_command = f"systemctl stop {units.timer} {units.service} {units.manual}"
+        raise _running_error(f"the job {role} is running", stop_command)
+
+
+def check_not_running_from_cron(role: str) -> None:
+    """Raise StillWorking if the command of this job from the user's crontab is running on this node."""
+    if (pid := runner_of(role)) is not None:
+        raise _running_error(f"the job {role} is running", f"kill {pid}")
+
+
+def check_no_job_runs_with(service: ManagedService, role: str) -> None:
+    """Raise StillWorking if the command of a `--with` job of this service is running on this node."""
+    if job_lock.held_until_s(service) != inf:
+        return
+    jobs = [job for units in JobUnits.all() if (job := units.definition())]
+    own = [job.role for job in jobs if job.with_service == composed(role)]
+    # The lock does not show its holder, whose definition may have changed since the run began.
+    running = [name for name in own if runs_in_unit(JobUnits.of(name))] or own or [job.role for job in jobs]
+    raise _running_error(
+        f"the job {' or '.join(running)} is running with {role}", _stop_command(map(JobUnits.of, running))
+    )
+
+
+def _stop_command(jobs: Iterable[JobUnits]) -> str:
+    return f"systemctl stop {' '.join(f'{units.service} {units.manual}' for units in jobs)}"
+
+
+def _running_error(problem: str, stop_command: str) -> StillWorking:
+    return StillWorking(
+        f"nothing was removed, because {problem} on this node",
+        hint=f"repeat this command when the run has finished. To interrupt the run, use `{stop_command}`",
+    )

@@ -1,0 +1,1 @@
+"""Starts root's jobs with systemd timers."""

@@ -1,1 +1,0 @@
-"""Implements scheduled jobs: the systemd timers that start them, their environment and their output."""

@@ -1,0 +1,30 @@
+"""Keeps the tests of jobs away from this machine's crontab, home directory and agent."""
+
+import os
+
+import pytest
+
+from polity_cli.jobs.running import program
+from polity_cli.jobs.schedulers import scheduler
+
+_CRONTAB = """#!/bin/sh
+cd "$HOME"
+case $1 in
+    -l) cat crontab 2>/dev/null || { echo 'no crontab for you' >&2; exit 1; } ;;
+    -) [ ! -e read-only ] && cat >crontab ;;
+esac
+"""
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path_factory, monkeypatch):
+    """Return a home directory. Its file `crontab` is the user's crontab, unless `read-only` exists too."""
+    home = tmp_path_factory.mktemp("home")
+    (home / "bin").mkdir()
+    (home / "bin/crontab").write_text(_CRONTAB)
+    (home / "bin/crontab").chmod(0o755)
+    monkeypatch.setenv("HOME", str(home))
+    monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
+    monkeypatch.setattr(program, "PATH", f"{home}/bin:{program.PATH}")
+    monkeypatch.setattr(scheduler, "ask_presence", lambda _: None)
+    return home
