@@ -3,12 +3,12 @@
 import os
 import signal
 import socket
-import struct
 from collections.abc import Callable
 from contextlib import suppress
 
 from polity_cli.errors import Unfit
 from polity_cli.system.log import logger
+from polity_cli.system.peers import credentials_of
 from polity_cli.system.threads import start_thread
 
 _OK = "ok"
@@ -66,5 +66,5 @@ def _socket_name(pid: int) -> str:
 
 def _peer_of(connection: socket.socket) -> tuple[int, int]:
     """Return the PID and UID of the peer."""
-    pid, uid, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+    pid, uid = credentials_of(connection)
     return pid, uid

@@ -18,8 +18,8 @@ from polity_cli.cli.common.terminal import print_error, printable, say, write_an
 from polity_cli.core.config.agent_warnings import cron_warnings, state_dir_warning
 from polity_cli.core.config.environment import standard_state_dir
 from polity_cli.core.config.settings import FEWEST_VOTERS, Settings, load
+from polity_cli.core.consensus.voter_list import MAX_VOTERS
 from polity_cli.core.transport.presence import ask_presence
-from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.errors import BadInput
 from polity_cli.system import reload_socket
 from polity_cli.system.signals import kill_children_on_fatal_signals

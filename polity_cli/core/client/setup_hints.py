@@ -3,8 +3,8 @@
 from collections.abc import Collection
 
 from polity_cli.core.config.settings import FEWEST_VOTERS
+from polity_cli.core.consensus.voter_list import MAX_VOTERS
 from polity_cli.core.transport.port import Node
-from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.system.programs import which
 from polity_cli.system.shell import shell_word
 

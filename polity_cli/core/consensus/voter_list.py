@@ -14,6 +14,9 @@ from typing import NamedTuple
 
 from polity_cli.core.consensus.quorum import QuorumRule, classic_quorum, fast_quorum
 
+MAX_VOTERS = 255
+"""The most voters that an encoded record can have."""
+
 
 class Enrolled(NamedTuple):
     """A voter: its id, and the name of its Serf node."""

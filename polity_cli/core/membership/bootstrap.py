@@ -8,14 +8,13 @@ from polity_cli.core.config.settings import namespace_option
 from polity_cli.core.consensus.bootstrap import BootstrapOutcome, BootstrapVerdict
 from polity_cli.core.consensus.ledger_advice import REPLACE_LEDGER
 from polity_cli.core.consensus.quorum import QuorumRule, SimpleMajority
-from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.consensus.voter_list import MAX_VOTERS, VoterList
 from polity_cli.core.operations.bootstrap import bootstrap_with, known_record, record_of_others
 from polity_cli.core.operations.census import MemberCensus
 from polity_cli.core.operations.starting_agents import MIN_VOTERS, agents_so_far
 from polity_cli.core.operations.unfinished_bootstrap import predict_failure
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
 from polity_cli.core.transport.port import GOSSIP_TICK_S, Node
-from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import (
     BadInput,
     FoundingRefused,
@@ -106,7 +105,7 @@ def bootstrap_cluster(
 def too_many_voters_error(members: Iterable[Node], namespace: str) -> BadInput | None:
     """Return the error for a bootstrap whose voters would not fit on a voter list, or None if they fit."""
     candidates = future_voters(members)
-    most = voter_list_codec.MAX_VOTERS
+    most = MAX_VOTERS
     if len(candidates) <= most:
         return None
     option = namespace_option(namespace)
@@ -150,7 +149,7 @@ def _await_voters(
             # A cluster of one or two voters must be asked for explicitly. None of them may ever fail, and a
             # node that has lost its ledger and sees no others must not bootstrap a second cluster.
             expected = expect or max(expected_voters(members) if rule is None else rule.min_votes, MIN_VOTERS)
-            if len(candidates) >= expected or len(candidates) > voter_list_codec.MAX_VOTERS:
+            if len(candidates) >= expected or len(candidates) > MAX_VOTERS:
                 return members
             wait.what = agents_so_far(len(candidates), expected)
             if len(members) < expected or not deadline.left_s() or session.stop.wait(GOSSIP_TICK_S):

@@ -16,8 +16,8 @@ from collections.abc import Collection, Iterable
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import namespace_option
+from polity_cli.core.consensus.voter_list import MAX_VOTERS
 from polity_cli.core.transport.port import ANSWER_S, GOSSIP_TICK_S, Node
-from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.errors import FoundingRefused
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Ack, Done

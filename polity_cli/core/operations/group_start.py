@@ -13,10 +13,9 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ZERO, Ballot
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.tenure import VOTER_LIST
-from polity_cli.core.consensus.voter_list import VoterList
+from polity_cli.core.consensus.voter_list import MAX_VOTERS, VoterList
 from polity_cli.core.transport.direct import MEMBERS_CACHE_S
 from polity_cli.core.transport.port import ANSWER_S
-from polity_cli.core.wire.voter_list_codec import MAX_VOTERS
 from polity_cli.errors import FoundingRefused, LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline

@@ -16,7 +16,6 @@ The process's proof also selects the purpose of the connection: MESSAGES to the 
 
 import hmac
 import socket
-import struct
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
@@ -25,11 +24,11 @@ from polity_cli.core.transport.endpoint import Endpoint, socket_address, tag_nam
 from polity_cli.errors import SerfError
 from polity_cli.serf.types import Member
 from polity_cli.system.clock import monotonic
+from polity_cli.system.peers import credentials_of
 
 MESSAGES, CALL, AGENT = "messages", "call", "agent"
 PROOF_BYTES = 32
 _READ_TAG_EVERY_S = 0.5
-_CREDENTIALS = struct.Struct("iII")
 _OUTSIDE_CONTAINER = 0, 65534
 """The credentials that a rootless container sees of every process outside it."""
 
@@ -51,14 +50,6 @@ def proof(token: str, purpose: str) -> bytes:
 
 def shared_name(token: str) -> str:
     return f"\0polity-agent {proof(token, 'name').hex()}"
-
-
-def credentials_of(sock: socket.socket) -> tuple[int, int]:
-    """Return the process ID and the user ID of a unix socket's peer."""
-    pid, uid, _ = _CREDENTIALS.unpack(
-        sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    )
-    return pid, uid
 
 
 def token_of(members: Iterable[Member], namespace: str, node: str) -> str:

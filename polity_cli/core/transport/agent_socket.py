@@ -9,9 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from polity_cli.core.transport.access import credentials_of
 from polity_cli.serf.listener import account_name
 from polity_cli.system.clock import sleep
+from polity_cli.system.peers import credentials_of
 from polity_cli.system.sudo import sudo_for
 from polity_cli.system.threads import start_thread
 

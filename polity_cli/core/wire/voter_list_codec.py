@@ -5,7 +5,7 @@ import hashlib
 from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.quorum import QuorumRule, classic_quorum
 from polity_cli.core.consensus.tenure import MAX_NODE_BYTES, is_joint_epoch
-from polity_cli.core.consensus.voter_list import Enrolled, VoterList, VoterSet
+from polity_cli.core.consensus.voter_list import MAX_VOTERS, Enrolled, VoterList, VoterSet
 from polity_cli.core.wire import codec
 from polity_cli.core.wire.fields import Garbled, array, check_version, pack, sized, text, unpack, whole
 from polity_cli.core.wire.voter_list_delta import delta_of
@@ -13,7 +13,6 @@ from polity_cli.errors import BadInput
 
 RECORD_VERSION = 1
 """Independent of the version of messages: a record is named by its digest, so its bytes must not change."""
-MAX_VOTERS = 255
 
 
 def encode_record(record: VoterList) -> bytes:

@@ -17,7 +17,6 @@ from polity_cli.core.membership.auto_bootstrap import (
 from polity_cli.core.membership.bootstrap import TAG_SPREAD_S, bootstrap_cluster
 from polity_cli.core.operations.bootstrap import bootstrap_with
 from polity_cli.core.operations.unfinished_bootstrap import predict_failure
-from polity_cli.core.wire import voter_list_codec
 from polity_cli.errors import BadInput, FoundingRefused, OutcomeUnknown
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -211,7 +210,7 @@ def test_a_bootstrap_is_called_blocked_only_after_a_full_wait_for_its_own_nodes(
 
 
 def test_a_cluster_may_have_exactly_the_maximum_of_voters(tagged, monkeypatch):
-    monkeypatch.setattr(voter_list_codec, "MAX_VOTERS", 3)
+    monkeypatch.setattr("polity_cli.core.membership.bootstrap.MAX_VOTERS", 3)
     assert run(tagged(*[REPLACEABLE] * 3))[0].current.n == 3
     with pytest.raises(BadInput):
         run(tagged(*[REPLACEABLE] * 4))

@@ -9,7 +9,6 @@ import pytest
 from polity_cli.core.client.client import Client
 from polity_cli.core.config.settings import load
 from polity_cli.core.membership.auto_bootstrap import bootstrap_or_join
-from polity_cli.core.wire import voter_list_codec
 from polity_cli.doctor.finding import FAIL
 from polity_cli.doctor.voter_list import check_voter_list
 from polity_cli.errors import BadInput
@@ -50,7 +49,7 @@ def test_the_hint_starts_a_fleet_that_is_stuck(cluster, monkeypatch):
     n1, _, _, *others = nodes.nodes
     client = Client(load(rpc_addr=n1.rpc_addr, state_dir=str(n1.state_dir)))
     with monkeypatch.context() as patch, client.session() as session:
-        patch.setattr(voter_list_codec, "MAX_VOTERS", 4)
+        patch.setattr("polity_cli.core.membership.bootstrap.MAX_VOTERS", 4)
         with pytest.raises(BadInput, match="5 nodes have the voter tag") as refusal:
             bootstrap_or_join(session, deadline=Deadline(30))
         (finding,) = check_voter_list(session, True, (), 5)

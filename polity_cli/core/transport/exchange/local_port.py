@@ -11,7 +11,7 @@ from typing import Any
 
 import msgpack
 
-from polity_cli.core.transport.access import AGENT, CALL, MESSAGES, PROOF_BYTES, credentials_of, proof
+from polity_cli.core.transport.access import AGENT, CALL, MESSAGES, PROOF_BYTES, proof
 from polity_cli.core.transport.exchange.connection import (
     HANDSHAKE_TIMEOUT_S,
     PEER_ERRORS,
@@ -24,6 +24,7 @@ from polity_cli.core.transport.exchange.listener import accept
 from polity_cli.core.transport.lending import DONE
 from polity_cli.core.wire.frames import HEAD
 from polity_cli.system.loop import contain_errors
+from polity_cli.system.peers import credentials_of
 
 _MAX_CONNECTIONS = 2048
 _MAX_UNAUTHENTICATED = 128
