@@ -19,6 +19,6 @@ def output_topics(settings: Settings) -> dict[str, Topic]:
     """Return the topic through which the agent serves job output."""
 
     def answer(question: Body) -> Body:
-        return output.read(settings, str(question.get("role")), str(question.get("slot")))._asdict()
+        return output.read(settings, str(question.get("role")), str(question.get("slot"))).body()
 
     return {OUTPUT_TOPIC: Topic(answer, reads_disk=True)}

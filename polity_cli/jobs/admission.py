@@ -5,7 +5,7 @@ import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Callable, Container
+from collections.abc import Container
 from datetime import UTC
 
 from polity_cli.core.client.session import Session
@@ -17,21 +17,18 @@ from polity_cli.core.operations import holder_kinds, uses
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.wire.managed_services import managed_services_by_role
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.errors import BadInput, NotStarted, PolityError, Unfit
+from polity_cli.errors import BadInput, NotStarted, PolityError
+from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.definitions.schedule import Schedule
-from polity_cli.jobs.inventory import belongs_to
 from polity_cli.jobs.running import program
-from polity_cli.jobs.schedulers.stored import stored_job
-from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
+from polity_cli.jobs.schedulers.choice import stored_job
+from polity_cli.jobs.schedulers.scheduler import Warn
 from polity_cli.roles.run.slots.cron import current_datetime, slot_at
 from polity_cli.services.units.managed_service import service_of_role
 from polity_cli.services.units.resources import starters
-from polity_cli.system import systemd
 from polity_cli.system.clock import Deadline
 from polity_cli.system.shell import shell_line, shell_word
 
-type Warn = Callable[[str], object]
 _SHELL_WORDS = "cd", ".", "source", "export", "umask", "ulimit", "exec", "command", "set", "if", "for"
 """A crontab command that starts with one of these words needs a shell."""
 _SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
@@ -40,10 +37,11 @@ _SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
 
 def check_command(job: JobDefinition, warn: Warn) -> None:
     """Raise PolityError if the job's command cannot start. This sets our own PATH to that of a job."""
-    program.account_of(job.user)
+    if job.user is not None:
+        environment.account_of(job.user)
     name = job.argv[0]
     shell_program = shutil.which(name)
-    os.environ["PATH"] = program.PATH
+    os.environ["PATH"] = environment.PATH
     job_program = shutil.which(name, path=job.variables.get("PATH"))
     try:
         program.check_startable(job)
@@ -125,12 +123,10 @@ def _not_found_hint(name: str, shell_program: str | None) -> str:
 
 def check_node(job: JobDefinition, settings: Settings, managed: Container[str], warn: Warn) -> None:
     """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
-    if not job.in_crontab:
-        _check_timer(job.schedule)
     if job.role in managed:
         raise _role_is_service_error(job.role)
     old = stored_job(job.role)
-    if old is not None and not belongs_to(old, settings):
+    if old is not None and not old.belongs_to(settings):
         raise BadInput(
             f"this machine already has a job {job.role} for another namespace or another Serf agent",
             hint="choose another name, or first use `polity job remove`",
@@ -138,17 +134,6 @@ def check_node(job: JobDefinition, settings: Settings, managed: Container[str], 
     if job.with_service and (service := service_of_role(job.with_service)):
         for warning in starters.warnings(service.definition()):
             warn(warning)
-
-
-def _check_timer(schedule: Schedule) -> None:
-    """Raise BadInput unless systemd understands the schedule. A timer would just skip a wrong line."""
-    hint = "use --time-zone with a name from `timedatectl list-timezones`, such as Europe/Berlin"
-    if schedule.zone in ("", "localtime"):
-        raise BadInput("cannot determine the name of this machine's time zone", hint=hint)
-    try:
-        systemd.run("systemd-analyze", "calendar", "--", *on_calendar(schedule, current_datetime(UTC)))
-    except Unfit as error:
-        raise BadInput(f"systemd does not accept the schedule {schedule}: {error}", hint=hint) from None
 
 
 def check_cluster(

@@ -10,7 +10,7 @@ from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.schedule import Schedule, ScheduleEffect, effect_of_change
-from polity_cli.jobs.inventory import catches_up, report_of
+from polity_cli.jobs.inventory import catches_up, command_hash
 from polity_cli.system.shell import shell_line
 
 _EFFECTS = {
@@ -68,7 +68,7 @@ def describe_job_on_other_nodes(
         with suppress(BadInput):  # this node may not know that time zone
             yield from _describe_other_schedule(job.schedule, schedule, nodes, now)
 
-    command = report_of(job).command
+    command = command_hash(job)
     added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
     if nodes := [node for node, work in added.items() if work.command != command]:
         yield f"the job has a different command on {', '.join(nodes)}"
@@ -85,7 +85,7 @@ def mismatch_error(job: JobDefinition, others: Mapping[str, WorkReport], now: da
     """
     added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
     schedules = {node: Schedule(work.line, work.zone) for node, work in added.items()}
-    command = report_of(job).command
+    command = command_hash(job)
     same_command = [node for node, work in added.items() if work.command == command]
     same_times = [node for node in added if _has_same_times(job.schedule, schedules[node], now)]
     if not added or set(same_command).intersection(same_times):

@@ -13,7 +13,7 @@ from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.jobs.inventory import added_jobs, catches_up
-from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.choice import stored_job
 from polity_cli.roles.run.slots.cron import current_datetime
 from polity_cli.serf.member_status import MemberStatus
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from polity_cli.jobs.definitions.definition import options_in
 from polity_cli.jobs.definitions.environment import VALUE_PREFIX
-from polity_cli.jobs.schedulers.stored import stored_jobs
+from polity_cli.jobs.schedulers.choice import stored_jobs
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 
 _SCRIPT_START = """\
@@ -51,7 +51,7 @@ def add_commands() -> Iterator[AddCommand]:
             yield AddCommand(
                 service.definition().role, ["polity", *command.add_args()], options_in(command.options)
             )
-    for job in stored_jobs():
+    for _, job in stored_jobs():
         yield AddCommand(job.role, ["polity", *job.add_args(hides_values=True)], job.options, job.variables)
 
 

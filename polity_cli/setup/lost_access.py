@@ -47,7 +47,7 @@ def losing_access(group: str, admitted: Collection[str]) -> list[str]:
 def _jobs() -> Iterator[_UnattendedCommand]:
     for units in JobUnits.all():
         if job := units.definition():  # only its command runs as the user
-            yield _UnattendedCommand(f"the job {job.role}", job.user, " ".join(job.argv))
+            yield _UnattendedCommand(f"the job {job.role}", job.user or "root", " ".join(job.argv))
 
 
 def _system_units() -> Iterator[_UnattendedCommand]:

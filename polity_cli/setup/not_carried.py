@@ -7,16 +7,15 @@ import os
 import re
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from glob import glob
 
 from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
-from polity_cli.errors import BadConfiguration, BadInput
+from polity_cli.errors import BadConfiguration
 from polity_cli.jobs.definitions.definition import LOCATION, JobDefinition
-from polity_cli.jobs.schedulers.cron.job_file import JobFile
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
+from polity_cli.jobs.schedulers.choice import SCHEDULERS
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.serf.config import read_serf_config
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.setup.export import AddCommand
@@ -41,7 +40,7 @@ def not_carried(lines: Sequence[AddCommand]) -> list[str]:
         *_without_add_command(),
         *_files_of_units(),
         *_stopped_supervisors(),
-        *_changes_to_jobs(),
+        *[*scheduler.not_exported() for scheduler in SCHEDULERS],
         *_files_for_jobs(),
         *_values_of_this_node(lines),
         *_configuration(lines),
@@ -54,12 +53,11 @@ def _without_add_command() -> Iterator[str]:
     for service in ManagedService.all():
         if not SupervisorCommand.of(service.command()).program:
             yield f"{service.supervisor_file}: `polity service add` did not write it, or it cannot be read"
-    for units in JobUnits.all():
-        if units.definition() is None:
-            yield f"{path_of(units.service)}: `polity job add` did not write it, or it cannot be read"
-    for file in JobFile.all():
-        if file.definition() is None:
-            yield f"{file.path}: `polity job add` did not write it, or it cannot be read"
+    for scheduler in SCHEDULERS:
+        for name in scheduler.names():
+            if scheduler.read(name) is None:
+                path = scheduler.definition_path(name)
+                yield f"{path}: `polity job add` did not write it, or it cannot be read"
 
 
 def _jobs() -> Iterator[tuple[JobUnits, JobDefinition]]:
@@ -119,26 +117,8 @@ def _stopped_supervisors() -> Iterator[str]:
             yield f"the supervisor of {role} is stopped or disabled here, but the script starts it"
 
 
-def _changes_to_jobs() -> Iterator[str]:
-    for units, job in _jobs():
-        if job.lacks_values:
-            yield f"{units.env_file(job).path}: the --env values of {job.role}, which only root can export"
-        if not (units.is_active() and units.is_enabled()):
-            yield f"the timer of {job.role} is stopped or disabled here, but the script starts it"
-        with suppress(BadInput):  # the time zone is unknown on this node, which `add` will report
-            for path, text in units.files(job, ["polity"]).items():
-                if _settings_in(read(path)) - _settings_in(text):
-                    yield f"{path}: manual changes, for {job.role}"
-
-
-def _settings_in(unit_text: str) -> set[str]:
-    """Return a unit's lines, except those that depend on polity's path."""
-    lines = _SETTING.findall(unit_text)
-    return {line for line in lines if not line.startswith(("ExecStart=", "ConditionFileIsExecutable="))}
-
-
 def _files_for_jobs() -> Iterator[str]:
-    if JobUnits.all() or JobFile.all():
+    if any(scheduler.names() for scheduler in SCHEDULERS):
         for path in _expand_globs(_READ_BY_JOBS):
             if _SETTING.search(read(path)):
                 yield f"{path}: settings that apply to jobs"

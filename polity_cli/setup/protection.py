@@ -11,7 +11,7 @@ from contextlib import suppress
 
 from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import Unfit
-from polity_cli.jobs.running.program import PATH
+from polity_cli.jobs.definitions.environment import PATH
 from polity_cli.setup.files import SetupChanges
 from polity_cli.setup.machine import LocalMachine
 from polity_cli.system import systemd

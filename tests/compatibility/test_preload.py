@@ -9,12 +9,11 @@ import pytest
 from tests.support import late_imports
 from tests.support.imports import PACKAGE
 
+JOB = "job supervise --manual --at=@daily --time-zone=UTC --user=root --since=1"
 PROCESSES = {
     "run": ("cli.runs.execution:execute", "run web -- true"),
-    "job": (
-        "cli.jobs.supervise:_run_captured",
-        "job supervise --manual --since 1 backup --at @daily -- true",
-    ),
+    "job": ("cli.jobs.runner:run_of", f"{JOB} -- backup true"),
+    "job with a service": ("cli.jobs.runner:run_of", f"{JOB} --with=db -- backup true"),
     "supervisor": ("services.units.supervisor.program:supervise", "service supervise --role web web.service"),
     "watchdog owner": ("services.units.watchdog_owner:serve", "service own-watchdog"),
     "guard": ("roles.guard.guard:run", "guard --state state --term 1 -- true"),

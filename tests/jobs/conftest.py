@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from polity_cli.jobs.running import program
-from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.definitions import environment
+from polity_cli.jobs.schedulers import choice
 
 _CRONTAB = """#!/bin/sh
 cd "$HOME"
@@ -25,6 +25,6 @@ def home(tmp_path_factory, monkeypatch):
     (home / "bin/crontab").chmod(0o755)
     monkeypatch.setenv("HOME", str(home))
     monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
-    monkeypatch.setattr(program, "PATH", f"{home}/bin:{program.PATH}")
-    monkeypatch.setattr(scheduler, "ask_presence", lambda _: None)
+    monkeypatch.setattr(environment, "PATH", f"{home}/bin:{environment.PATH}")
+    monkeypatch.setattr(choice, "ask_presence", lambda _: None)
     return home

@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+import signal
 import stat
 from pathlib import Path
 
@@ -12,14 +13,16 @@ from click.testing import CliRunner
 from polity_cli.cli.common.invocation import Invocation
 from polity_cli.cli.group import cli
 from polity_cli.cli.jobs import options as job_options
+from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.doctor import jobs as doctor
 from polity_cli.errors import SerfError
 from polity_cli.jobs import inventory
 from polity_cli.jobs.definitions import schedule
-from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.schedulers import choice
+from polity_cli.jobs.schedulers.choice import CRONTAB, find_job, stored_job
+from polity_cli.jobs.schedulers.cron import cron_scheduler
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
-from polity_cli.jobs.schedulers.stored import stored_job
 from polity_cli.system import crontab, systemd
 from polity_cli.system.clock import time
 from tests.support.shapes import mismatches
@@ -39,9 +42,8 @@ def _node(tmp_path, monkeypatch):
     monkeypatch.setattr(systemd, "FOLDER", str(tmp_path))
     monkeypatch.setattr(systemd, "is_running", lambda: False)
     monkeypatch.setattr(Invocation, "connect", refuse)
-    monkeypatch.setattr(scheduler, "ask_presence", lambda _: RunningAgent(uid=os.geteuid()))
-    for module in (scheduler, doctor):
-        monkeypatch.setattr(module, "is_cron_running", lambda: True)
+    monkeypatch.setattr(choice, "ask_presence", lambda _: RunningAgent(uid=os.geteuid()))
+    monkeypatch.setattr(cron_scheduler, "is_cron_running", lambda: True)
 
 
 def polity(*words):
@@ -58,7 +60,7 @@ def add(*words, at="0 3 * * *", role="poller"):
 def test_a_job_is_added_changed_and_removed_without_touching_other_lines(home):
     (home / "crontab").write_text(OTHERS)
     assert add("--dry-run", "true")["has_changes"]
-    assert ((home / "crontab").read_text(), JobFile.all()) == (OTHERS, [])
+    assert ((home / "crontab").read_text(), CRONTAB.names()) == (OTHERS, [])
     answer = add()
     assert answer["outcome"] == "added"
     assert (home / "crontab").read_text() == f"{OTHERS}{answer['crontab']}\n"
@@ -107,6 +109,30 @@ def test_a_crontab_that_cannot_be_written_leaves_the_job_as_it_was(home):
     assert (stored_job("poller").schedule.line, stored_job("new")) == ("0 3 * * *", None)
 
 
+def test_an_interrupted_removal_is_finished_by_the_next_one(home, monkeypatch):
+    add("--env", "TOKEN=s3cret", "true")
+    retired = []
+
+    def retire(invocation, role, options):
+        retired.append(role)
+        invocation.interruption.signal = signal.SIGINT if len(retired) == 1 else 0
+        return True, "Retired."
+
+    monkeypatch.setattr(job_remove, "retire", retire)
+    assert polity("job", "remove", "poller")["hint"] == "run the same command again"
+    assert (stored_job("poller"), (home / "crontab").read_text()) == (None, "")
+    assert "s3cret" not in Path(JobFile("poller").removal_note).read_text()
+    assert polity("job", "remove", "poller")["retired"]
+    assert polity("job", "remove", "poller")["outcome"] == "not_added"
+    assert retired == ["poller", "poller"]
+
+
+def test_the_owner_of_a_crontab_is_stored_as_root_but_is_not_root_in_memory():
+    assert "--user" not in add()["line"]
+    assert stored_job("poller").user is None
+    assert "--user=root" in json.loads(Path(JobFile("poller").path).read_text())["args"]
+
+
 def test_hosts_that_share_a_home_directory_have_their_own_definitions(monkeypatch):
     add()
     with monkeypatch.context() as patch:
@@ -118,7 +144,7 @@ def test_hosts_that_share_a_home_directory_have_their_own_definitions(monkeypatc
 
 
 def test_cron_is_required_but_may_be_stopped(monkeypatch):
-    monkeypatch.setattr(scheduler, "is_cron_running", lambda: False)
+    monkeypatch.setattr(cron_scheduler, "is_cron_running", lambda: False)
     assert "cron is not running" in add()["stderr"]
     monkeypatch.setattr(crontab, "which", lambda _: None)
     answer = add(role="new")
@@ -151,7 +177,7 @@ def as_root_beside_nobody(tmp_path, monkeypatch):
 
 @pytest.mark.usefixtures("as_root_beside_nobody")
 def test_root_is_told_about_the_jobs_of_the_agents_user(monkeypatch):
-    monkeypatch.setattr(scheduler, "ask_presence", lambda _: RunningAgent(uid=NOBODY))
+    monkeypatch.setattr(choice, "ask_presence", lambda _: RunningAgent(uid=NOBODY))
     for answer in (add(), polity("job", "run", "poller"), polity("job", "remove", "poller")):
         assert answer["hint"] == "run this command as nobody"
     answer = add(role="other")
@@ -170,11 +196,11 @@ def test_the_files_of_any_other_user_do_not_affect_root():
 def test_only_the_agents_user_has_a_crontab_job_and_it_takes_no_user_option(monkeypatch):
     monkeypatch.setattr(os, "geteuid", lambda: NOBODY)
     assert add("--user", "root", "true")["hint"] == "omit --user"
-    monkeypatch.setattr(scheduler, "ask_presence", lambda _: RunningAgent(uid=0))
+    monkeypatch.setattr(choice, "ask_presence", lambda _: RunningAgent(uid=0))
     assert add()["error"] == "only root can add a job on this node"
-    monkeypatch.setattr(scheduler, "ask_presence", lambda _: None)
+    monkeypatch.setattr(choice, "ask_presence", lambda _: None)
     assert "`polity agent --install`" in add()["hint"]
-    assert JobFile.all() == []
+    assert CRONTAB.names() == []
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"args": 1}', '{"args": ["--"], "env": []}'])
@@ -188,9 +214,9 @@ def test_a_damaged_file_is_reported_and_can_be_replaced(text):
 def failure_after(monkeypatch, seconds, up_s=1e6):
     now_s = time() + seconds
     with monkeypatch.context() as patch:
-        patch.setattr(inventory, "time", lambda: now_s)
-        patch.setattr(inventory, "boottime_s", lambda: up_s)
-        return inventory.report_of(stored_job("poller")).failure
+        patch.setattr(cron_scheduler, "time", lambda: now_s)
+        patch.setattr(cron_scheduler, "boottime_s", lambda: up_s)
+        return inventory.report_of(*find_job("poller")).failure
 
 
 def test_the_report_shows_that_cron_did_not_start_the_job(monkeypatch):
@@ -204,7 +230,7 @@ def test_only_the_machines_time_zone_works(monkeypatch):
     monkeypatch.setattr(schedule, "zone_name", lambda: "Europe/Berlin")
     assert "omit --time-zone" in add("--time-zone", "Asia/Tokyo", "true")["hint"]
     assert add("--time-zone", "Europe/Paris", "true")["outcome"] == "added"
-    monkeypatch.setattr(inventory, "zone_name", lambda: "Asia/Tokyo")
+    monkeypatch.setattr(cron_scheduler, "zone_name", lambda: "Asia/Tokyo")
     assert failure_after(monkeypatch, 0) == "its time zone is no longer this machine's"
 
 

@@ -15,6 +15,7 @@ from polity_cli.doctor.jobs import check_jobs
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.jobs.inventory import added_jobs, problems_of, report_of
+from polity_cli.jobs.schedulers.choice import TIMERS
 from polity_cli.jobs.schedulers.timers import env_files, install, upgrade
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.system import systemd
@@ -122,7 +123,7 @@ def test_an_agent_that_cannot_read_the_values_reports_the_same_hashes(node, monk
     monkeypatch.setattr(env_files.EnvFile, "assignments", lambda _: ())
     monkeypatch.setattr(os, "geteuid", lambda: 1)
     assert reported() == as_root
-    assert not [problem for problem, _ in problems_of(UNITS.definition()) if "timer" not in problem]
+    assert not [problem for problem, _ in problems_of(TIMERS, UNITS.definition()) if "timer" not in problem]
     code, script, said = node.polity("export")
     assert (code, b"--env PASSWORD " in script, "only root can export" in said) == (0, True, True)
 
@@ -131,7 +132,7 @@ def test_an_agent_that_cannot_read_the_values_reports_the_same_hashes(node, monk
 def test_a_report_confirms_no_guess_at_a_password(node, others):
     def options(password):
         env = (f"PASSWORD={password}", *(f"V{number}=1" for number in range(others)))
-        return report_of(JOB._replace(env=env)).options
+        return report_of(TIMERS, JOB._replace(env=env)).options
 
     assert 200 < len(set(map(options, range(600)))) <= 256
 
@@ -139,7 +140,7 @@ def test_a_report_confirms_no_guess_at_a_password(node, others):
 def test_lost_values_are_reported(node):
     apply(install.plan(UNITS, JOB, POLITY))
     os.unlink(UNITS.env_file(UNITS.definition()).path)
-    assert "its --env values are lost" in dict(problems_of(UNITS.definition()))
+    assert "its --env values are lost" in dict(problems_of(TIMERS, UNITS.definition()))
 
 
 def test_an_upgrade_moves_the_values_and_changes_nothing_else(node):

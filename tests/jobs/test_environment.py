@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.cli.jobs.options import _with_cron_settings
 from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.jobs.running import limits, program, umask
 from polity_cli.jobs.running.limits import Limit, limits_of, own_limit
-from polity_cli.jobs.schedulers.timers import install
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 
 DAEMON, ROOT = pwd.getpwnam("daemon"), pwd.getpwuid(0)
@@ -150,4 +150,4 @@ def test_a_new_job_gets_the_umask_of_cron(etc, monkeypatch, rule, of_unit, expec
 @pytest.mark.parametrize(("old", "expected"), [(None, True), (JOB, False)])
 def test_a_repeated_add_keeps_the_umask(monkeypatch, old, expected):
     monkeypatch.setattr(JobUnits, "definition", lambda _: old)
-    assert install.with_default_umask(JOB).has_cron_umask == expected
+    assert _with_cron_settings(JOB, JOB.has_cron_environment, None).has_cron_umask == expected

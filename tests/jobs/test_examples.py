@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from polity_cli.cli.jobs.job import add
+from polity_cli.cli.jobs.add import add
 from polity_cli.jobs.definitions.definition import shell_command
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/jobs.md"

@@ -20,6 +20,7 @@ from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.jobs.inventory import added_jobs, problems_of
 from polity_cli.jobs.results import output
 from polity_cli.jobs.results.output import KEPT_ATTEMPTS, Output, OutputState
+from polity_cli.jobs.schedulers.choice import TIMERS
 from polity_cli.jobs.schedulers.timers import install, unit_files
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService
@@ -83,17 +84,17 @@ def test_the_printed_command_adds_the_same_job(job: JobDefinition, monkeypatch: 
 
 def added_by(words: list[str], monkeypatch: pytest.MonkeyPatch) -> JobDefinition:
     added = []
-    monkeypatch.setattr(job_add, "carry_out", lambda _, job, **__: added.append(job) or Answer({}))
+    monkeypatch.setattr(job_add, "_carry_out", lambda _, __, job, **___: added.append(job) or Answer({}))
     for name in [name for name in os.environ if name.startswith(("POLITY_", "SERF_"))]:
         monkeypatch.delenv(name)
     done = CliRunner().invoke(cli, words, catch_exceptions=False)
     assert added, done.output
-    return added[0]._replace(in_crontab=False)  # this machine has no systemd
+    return added[0]
 
 
 @pytest.mark.slow
 def test_a_job_of_the_first_release_keeps_its_units(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), is_private=True)
+    job = JOB._replace(argv=("/bin/sh", "-c", "a | b"), user="root", is_private=True)
     script = f"""
 import json
 from polity_cli.jobs.unit_files import Definition, JobUnits
@@ -114,11 +115,12 @@ print(json.dumps(JobUnits.of("backup").files(Definition{job[:7]!r}, ["/usr/bin/p
 
 @pytest.mark.slow
 def test_a_job_has_the_units_of_the_latest_release(tmp_path: Path) -> None:
+    stored = JOB._replace(user="root")
     script = f"""
 from polity_cli.services.jobs.definition import JobDefinition
 from polity_cli.services.jobs.schedule import Schedule
 from polity_cli.services.jobs.unit_files import JobUnits
-print(*JobUnits.of("backup").files(JobDefinition{JOB[:7]!r}, ["/usr/bin/polity"]).values(), end="")
+print(*JobUnits.of("backup").files(JobDefinition{stored[:7]!r}, ["/usr/bin/polity"]).values(), end="")
 """
     source = releases.exported(releases.LATEST, tmp_path)
     old = subprocess.check_output([sys.executable, "-c", script], cwd=source, text=True)
@@ -142,21 +144,21 @@ def test_a_missing_program_is_accepted_only_on_a_disk_of_the_jobs_service(
     line = ["polity", "service", "supervise", "--role=db", "--", *members.split()]
     monkeypatch.setattr(ManagedService, "all", lambda: [ManagedService.of("db.service")])
     monkeypatch.setattr(ManagedService, "command", lambda service: line)
-    problems = dict(problems_of(JOB._replace(argv=("/srv/no-dump",), with_service="db")))
+    problems = dict(problems_of(TIMERS, JOB._replace(argv=("/srv/no-dump",), with_service="db")))
     assert ("its program is missing or not executable" in problems) == is_missing
 
 
 def test_only_the_latest_attempts_are_kept(tmp_path: Path) -> None:
     write(JOB)
     for number in range(KEPT_ATTEMPTS + 1):
-        output.save(JOB, str(tmp_path), str(number), b"end", 9)
+        output.save(TIMERS, JOB, str(tmp_path), str(number), b"end", 9)
         os.utime(tmp_path / f"output/backup/{number}", (number, number))
     assert (ask("0"), ask("1")) == (Output(OutputState.NOT_KEPT), Output(OutputState.SHOWN, b"end", 9))
 
 
 @pytest.mark.parametrize("was_private", [True, False])
 def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, was_private: bool) -> None:
-    output.save(JOB._replace(is_private=was_private), str(tmp_path), SLOT, b"secret", 6)
+    output.save(TIMERS, JOB._replace(is_private=was_private), str(tmp_path), SLOT, b"secret", 6)
     write(JOB._replace(is_private=not was_private))
     assert ask() == Output(OutputState.PRIVATE)
     assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(OutputState.SHOWN, b"secret", 6)
@@ -165,7 +167,7 @@ def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, w
 def test_an_output_request_cannot_read_other_files(tmp_path: Path) -> None:
     write(JOB)
     for role in ("backup", "other"):
-        output.save(JOB._replace(role=role), str(tmp_path), SLOT, b"secret", 6)
+        output.save(TIMERS, JOB._replace(role=role), str(tmp_path), SLOT, b"secret", 6)
     assert {ask(slot).state for slot in (f"../other/{SLOT}", "1\0", None, [])} == {OutputState.NOT_KEPT}
     assert {ask(role=role).state for role in ("other", "backup/../other", "\0", 1)} == {OutputState.NOT_ADDED}
 

@@ -4,7 +4,7 @@ import os
 import socket
 
 from polity_cli.devcluster import wait_for
-from polity_cli.jobs.schedulers.running import runner_of, showing_run
+from polity_cli.jobs.schedulers.cron.runner_socket import runner_of, showing_run
 
 
 def test_a_run_stays_visible_however_often_a_script_tries_to_remove_the_job():

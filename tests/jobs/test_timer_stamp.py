@@ -4,18 +4,19 @@
 """
 
 import time
+from datetime import datetime
 
 import pytest
 
-from polity_cli.cli.common.options import Location
 from polity_cli.cli.jobs import supervise
+from polity_cli.cli.jobs.runner import JobRunner
 from polity_cli.errors import Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.schedule import Schedule
-from polity_cli.jobs.schedulers.timers import install, timer_stamp
+from polity_cli.jobs.running import run_spec
+from polity_cli.jobs.schedulers.choice import TIMERS
+from polity_cli.jobs.schedulers.timers import timer_stamp
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
-from polity_cli.roles.run.slots.cron import slot_at
-from polity_cli.roles.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.system import needrestart, systemd
 
 JOB = JobDefinition("backup", ("true",), Schedule("* * * * *", "UTC"), since=1 << 30, catches_up=True)
@@ -32,7 +33,7 @@ def stamp(tmp_path, monkeypatch):
 
 
 def add(job):
-    install.add(UNITS, install.plan(UNITS, job, ["/usr/bin/polity"]), catches_up=job.catches_up)
+    TIMERS.install(TIMERS.plan([job]))
 
 
 @pytest.mark.parametrize(
@@ -67,13 +68,13 @@ def test_a_run_catches_up_if_its_timer_started_late(stamp, monkeypatch, started_
     monkeypatch.setattr(systemd, "run", lambda *_, **__: started)
     seen = []
 
-    def run(_, job, *__, **___):
-        seen.append((job.slot.is_catch_up, stamp.stat().st_mtime))
+    def run(job_runner):
+        seen.append((job_runner.spec.slot.is_catch_up, stamp.stat().st_mtime))
         return code
 
-    monkeypatch.setenv("CRON_TZ", "")  # `carry_out` sets it
-    monkeypatch.setattr(supervise, "_run_captured", run)
-    job = RunSpec("backup", CommandSpec(JOB.argv), slot=Slot(slot_at(due), JOB.schedule.line))
-    assert supervise.carry_out(JOB, job, Location()) == code
+    monkeypatch.setenv("CRON_TZ", "")  # the runner sets it
+    monkeypatch.setattr(JobRunner, "run_and_forward", run)
+    monkeypatch.setattr(run_spec, "current_datetime", lambda zone: datetime.fromtimestamp(due + 30, zone))
+    assert supervise.supervise.main(JOB.args(), standalone_mode=False) == code
     assert seen == [(is_catch_up, due - 1)]
     assert stamp.stat().st_mtime == (due - 1 if code else due)

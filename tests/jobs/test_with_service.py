@@ -11,7 +11,8 @@ from polity_cli.errors import NotFit
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.jobs.running import with_service
-from polity_cli.jobs.running.command import CapturedCommand
+from polity_cli.jobs.running.service_command import ServiceCommand
+from polity_cli.jobs.schedulers.choice import TIMERS, StoredJob
 from polity_cli.roles.run.holding.runner import SupervisedCommand
 from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec
@@ -25,11 +26,11 @@ SESSION = Mock(node="db1", name_of=lambda role, deadline: role)
 
 def command_with(
     phase: str | None, monkeypatch: pytest.MonkeyPatch, job: JobDefinition = DUMP
-) -> CapturedCommand:
+) -> ServiceCommand:
     """The service has this phase on the node. With None, the agent does not answer."""
     reports = {} if phase is None else {"db1": NodeReport(work=(WorkReport("db", "service", phase=phase),))}
     monkeypatch.setattr(with_service, "read_reports", lambda *_, **__: reports)
-    return CapturedCommand(job, Mock(attempt=nullcontext), "", cancelled_by=int)
+    return ServiceCommand(StoredJob(TIMERS, job), Mock(attempt=nullcontext), "", cancelled_by=int)
 
 
 @pytest.mark.parametrize("phase", [None, "", "standby", "starting", "stopping", "blocked"])

@@ -193,6 +193,14 @@ def test_a_subpackage_of_units_imports_only_from_lower_subpackages():
                 assert room_of(other) >= room_of(module), f"{module} imports {other}"
 
 
+def test_a_part_of_the_jobs_imports_only_from_the_parts_below_it():
+    parts = ["running", "results", "schedulers", "definitions"]
+    for number, part in enumerate(parts):
+        for path in (PACKAGE / "jobs" / part).rglob("*.py"):
+            used = {name.split(".")[2] for name in imports_of(path) if name.startswith("polity_cli.jobs.")}
+            assert used <= set(parts[number:]), path
+
+
 def test_shell_quoting_is_as_pure_as_the_rules_that_use_it():
     assert set(imports_of(PACKAGE / "system" / "shell.py")) <= PURE
 

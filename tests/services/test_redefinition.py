@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from polity_cli.cli.jobs import options as job_options
-from polity_cli.cli.jobs.job import add as job_add
+from polity_cli.cli.jobs.add import add as job_add
 from polity_cli.cli.services import add as service_add
 from polity_cli.jobs import admission as job_admission
 from polity_cli.services.units.resources.addresses import NetworkInterfaces

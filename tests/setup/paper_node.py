@@ -15,7 +15,8 @@ from polity_cli.cli.group import cli
 from polity_cli.core.wire.report import described
 from polity_cli.errors import SerfError
 from polity_cli.jobs.inventory import report_of
-from polity_cli.jobs.schedulers import scheduler
+from polity_cli.jobs.schedulers import choice
+from polity_cli.jobs.schedulers.choice import TIMERS
 from polity_cli.jobs.schedulers.timers import install, on_calendar
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units import managed_service
@@ -64,7 +65,7 @@ class PaperNode:
             described(managed_service.SupervisorCommand.of(found.command()).shared_options())
             for found in managed_service.ManagedService.all()
         ]
-        return [*services, *(report_of(units.definition()).options for units in JobUnits.all())]
+        return [*services, *(report_of(TIMERS, units.definition()).options for units in JobUnits.all())]
 
     def wipe(self) -> None:
         shutil.rmtree(self.folder)
@@ -105,8 +106,8 @@ def paper_node(root: Path):
         patch.setattr(systemd, "FALLBACK_UNIT_FOLDER", str(root / "lasting"))
         patch.setattr(systemd, "run", node.run)
         patch.setattr(systemd, "is_running", lambda: True)
-        patch.setattr(scheduler, "uses_crontab", lambda _: False)
-        patch.setattr(scheduler, "ask_presence", lambda _: None)
+        patch.setattr(choice, "uses_crontab", lambda _: False)
+        patch.setattr(choice, "ask_presence", lambda _: None)
         patch.setattr(cgroup, "mount", lambda: "/sys/fs/cgroup")
         patch.setattr(address_conflicts, "check_here", lambda _: None)
         patch.setattr(watchdog, "check_trusted", lambda: None)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from polity_cli.cli.jobs.job import add as job_add
+from polity_cli.cli.jobs.add import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput

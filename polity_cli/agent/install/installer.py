@@ -39,9 +39,8 @@ from polity_cli.core.transport.served_serf import own_member
 from polity_cli.core.voter.ledger_files import check_not_remote, ledgers_in, stored_node_name
 from polity_cli.core.voter.non_voter import is_listed
 from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUntrusted, Unfit
-from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.schedulers.choice import stored_jobs
 from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running
-from polity_cli.jobs.schedulers.stored import stored_jobs
 from polity_cli.serf.process import bound_host
 from polity_cli.system.crontab import CronUnavailable, editing, write_crontab
 from polity_cli.system.programs import own_program, which
@@ -338,7 +337,7 @@ def _report_start(settings: Settings, agent_unit: AgentUnit | None, verb: str, r
 
 
 def _report_jobs(settings: Settings, report: Report) -> None:
-    if roles := [job.role for job in stored_jobs() if belongs_to(job, settings)]:
+    if roles := [job.role for _, job in stored_jobs() if job.belongs_to(settings)]:
         report(f"these jobs remain on this node: {', '.join(roles)}; remove each with `polity job remove`")
 
 

@@ -1,68 +1,134 @@
 """Implements `polity job add`: validates the job, installs it, and reports when and where it runs."""
 
+from contextlib import nullcontext
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import Any
 
+import click
+
+from polity_cli.cli.common.adding import (
+    describe_differences,
+    dry_run_option,
+    preview,
+    refuse_unless_dry_run,
+    replace_option,
+)
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import (
+    Location,
+    Options,
+    json_option,
+    seconds_option,
+    with_location,
+)
 from polity_cli.cli.jobs import redirection
-from polity_cli.cli.services.add import describe_differences, preview, refuse_unless_dry_run
-from polity_cli.core.config.paths import expand_home
+from polity_cli.cli.jobs.job import EXAMPLE
+from polity_cli.cli.jobs.options import JobCommand, definition_of
+from polity_cli.cli.jobs.redefinition import check_nothing_omitted
 from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.errors import NoQuorum, NotFounded, SerfError
+from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
 from polity_cli.jobs import admission
 from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
-from polity_cli.jobs.schedulers import scheduler
-from polity_cli.jobs.schedulers.cron import cron_entries
-from polity_cli.jobs.schedulers.cron.job_file import JobFile
-from polity_cli.jobs.schedulers.stored import stored_job
-from polity_cli.jobs.schedulers.timers import install
+from polity_cli.jobs.schedulers import choice
+from polity_cli.jobs.schedulers.choice import stored_job
+from polity_cli.jobs.schedulers.scheduler import JobPlan, Scheduler
 from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.roles.run.slots.cron import current_datetime
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.services.redefinition import differences
 from polity_cli.services.units.managed_service import ManagedService
-from polity_cli.system import crontab
 from polity_cli.system.clock import utc
-from polity_cli.system.programs import own_program
 from polity_cli.system.shell import shell_line
-from polity_cli.system.unit_files import FileChanges
 
 _SHOWN_TIMES = 3
 
 
-class _Installed(NamedTuple):
-    """What installing a job has changed, or would change. `entry` is its line in the crontab, if any."""
+@click.command(
+    cls=JobCommand,
+    short_help="Add a job on this node, or change it.",
+    exits=(2, 8, 126, 127, 130),
+    meanings={8: "you are neither root nor the agent's user, or the job needs cron and cannot use it"},
+    example=EXAMPLE,
+)
+@seconds_option(
+    "--timeout",
+    QUERY_TIMEOUT_S,
+    "How long to wait for the voters. The job is added even if they do not answer.",
+)
+@replace_option
+@dry_run_option
+@json_option
+@with_location
+def add(
+    timeout: float,
+    replaces: bool,
+    dry_run: bool,
+    as_json: bool,
+    location: Location,
+    **given: Any,
+) -> int:
+    """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
-    files: FileChanges
-    has_changes: bool
-    entry: str | None = None
+    ROLE is the name of the job. For root, polity installs the systemd timer polity-job@ROLE. For the user of
+    `polity agent`, and for root without systemd, it adds an entry to the user's crontab.
+
+    polity prints the stored definition and the next three run times. To change a job, run `add` again with
+    all of its options; to drop one, add --replace. polity reports what changes, and whether a new schedule
+    causes an extra or a skipped run. A run in progress is not affected.
+
+    Your shell applies any |, > or && to `polity job add` itself. To make them part of the job, use --shell.
+    A new job with a pipeline needs bash and pipefail, or --env SHELL=/bin/sh if only its last step matters:
+
+    \b
+      polity job add dump --at @daily --env SHELL=/bin/bash \\
+          --shell 'set -o pipefail; dump | gzip >dump.gz'
+
+    A run is delayed if the previous run has not finished, the cluster has no quorum, or the --with service is
+    not up. It then starts as soon as possible, unless the next run is due or --start-within has passed.
+
+    Every user of this machine can read CMD, so pass secrets in variables, which only you, root and the job
+    can read.
+    """
+    with open_invocation("job add", Options(timeout, as_json=as_json, location=location)) as invocation:
+        try:
+            definition = definition_of(click.get_current_context(), location)
+            scheduler = choice.scheduler_for_new_jobs(invocation.settings)
+            if not replaces:
+                check_nothing_omitted(scheduler, definition, given["argv"])
+            return invocation.report(_carry_out(invocation, scheduler, definition, dry_run=dry_run))
+        except PolityError as error:
+            if not as_json:
+                redirection.say_on_terminal(f"polity: {error}")
+                redirection.say_on_terminal(f"  {error.hint}")
+            raise
 
 
-def carry_out(invocation: Invocation, job: JobDefinition, *, dry_run: bool) -> Answer:
+def _carry_out(invocation: Invocation, scheduler: Scheduler, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
     on_calendar(job.schedule, current_datetime(UTC))  # this also rejects syntax that cron does not support
     admission.check_command(job, _warn)
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
-    if job.in_crontab:
-        scheduler.check_for_crontab(job, invocation.settings, _warn)
-    else:
-        scheduler.check_for_units(job, invocation.settings, dry_run=dry_run)
+    choice.check_may_add(scheduler, job.role, invocation.settings, _warn, dry_run=dry_run)
+    scheduler.check_addable(job, _warn)
     managed = {service.definition().role for service in ManagedService.all()}
     admission.check_node(job, invocation.settings, managed, _warn)
     others = _ask_cluster(invocation, job, managed)
-    if dry_run:
-        return _add(invocation, job, others, dry_run=True)
-    with crontab.editing(expand_home("~")) if job.in_crontab else install.changing(JobUnits.of(job.role)):
-        return _add(invocation, job, others, dry_run=False)
+    with nullcontext() if dry_run else scheduler.changing([job.role]):
+        return _add(invocation, scheduler, job, others, dry_run=dry_run)
 
 
 def _add(
-    invocation: Invocation, job: JobDefinition, others: dict[str, WorkReport] | None, *, dry_run: bool
+    invocation: Invocation,
+    scheduler: Scheduler,
+    job: JobDefinition,
+    others: dict[str, WorkReport] | None,
+    *,
+    dry_run: bool,
 ) -> Answer:
     now = current_datetime(UTC)
     old = stored_job(job.role)
@@ -72,46 +138,31 @@ def _add(
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     times = rescheduling(old, job.schedule, now)
     changed = [] if old is None else differences(stored_options(old), stored_options(job))
-    install_job = _install_entry if job.in_crontab else _install_units
-    installed = install_job(job._replace(since=times.since), dry_run=dry_run)
-    data = _job_data(job, now, installed) | {"change": times.effect, "differences": changed}
+    (plan,) = scheduler.plan([job._replace(since=times.since)])
+    if not dry_run:
+        scheduler.install([plan])
+    data = _job_data(job, now, plan) | {"change": times.effect, "differences": changed}
     lines = [_stored_command(job)]
     lines += describe_differences(f"{'would change' if dry_run else 'changed'} {job.role}", changed)
     lines += [*times.lines, *_next_times(job, now)]
-    if installed.entry:
+    if plan.entry:
         lines += [
             f"this entry in your crontab {'would start' if dry_run else 'starts'} it:",
-            f"  {installed.entry}",
+            f"  {plan.entry}",
         ]
     if others is not None:
         lines += describe_job_on_other_nodes(job, others, now)
 
     if dry_run:
-        action = "add the job" if job.in_crontab else f"enable and start {JobUnits.of(job.role).timer}"
-        heading = f"would {action} with this definition:"
+        heading = f"would {plan.action} with this definition:"
         _warn_if_redirected(invocation, job, heading)
-        return preview(data, installed.files, [heading, *lines])
+        return preview(data, plan.files, [heading, *lines])
     outcome = "added" if old is None else "changed"
-    if not installed.has_changes:
+    if not plan.has_changes:
         outcome = "unchanged"
     heading = f"{job.role} is {outcome} on this node, as:"
     _warn_if_redirected(invocation, job, heading)
     return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
-
-
-def _install_units(job: JobDefinition, *, dry_run: bool) -> _Installed:
-    units = JobUnits.of(job.role)
-    changes = install.plan(units, job, own_program())
-    if dry_run:
-        return _Installed(changes, not install.is_up_to_date(units, changes))
-    return _Installed(changes, install.add(units, changes, catches_up=job.catches_up))
-
-
-def _install_entry(job: JobDefinition, *, dry_run: bool) -> _Installed:
-    changes = cron_entries.plan(job, own_program())
-    if not dry_run:
-        cron_entries.add(JobFile.of(job.role), changes)
-    return _Installed(changes.files, not changes.is_empty, changes.entry)
 
 
 def _ask_cluster(
@@ -137,7 +188,7 @@ def _next_times(job: JobDefinition, now: datetime) -> list[str]:
     return [f"{job.role} runs at {job.schedule}, next:", *(f"  {job.schedule.shown(time)}" for time in times)]
 
 
-def _job_data(job: JobDefinition, now: datetime, installed: _Installed) -> dict[str, object]:
+def _job_data(job: JobDefinition, now: datetime, plan: JobPlan) -> dict[str, object]:
     return {
         "role": job.role,
         "schedule": job.schedule.line,
@@ -145,9 +196,9 @@ def _job_data(job: JobDefinition, now: datetime, installed: _Installed) -> dict[
         "next": [utc(int(time.timestamp())) for time in job.schedule.upcoming(now, _SHOWN_TIMES)],
         "argv": list(job.argv),
         "line": _stored_command(job).strip(),
-        "files": installed.files.paths,
-        "has_changes": installed.has_changes,
-        "crontab": installed.entry,
+        "files": plan.files.paths,
+        "has_changes": plan.has_changes,
+        "crontab": plan.entry,
     }
 
 

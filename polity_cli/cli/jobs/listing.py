@@ -1,8 +1,17 @@
 """Implements `polity job list`, which shows the jobs in the nodes' status reports."""
 
+import click
+
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import (
+    Command,
+    Location,
+    Options,
+    json_option,
+    with_location,
+)
 from polity_cli.jobs.listing import JobListing, ListedJob, list_jobs
 from polity_cli.system.clock import utc
 from polity_cli.system.shell import shell_line
@@ -10,7 +19,27 @@ from polity_cli.system.shell import shell_line
 _HEADINGS = "JOB", "SCHEDULE", "NEXT", "NODES", "COMMAND"
 
 
-def carry_out(invocation: Invocation) -> Answer:
+@click.command(
+    "list",
+    cls=Command,
+    short_help="List the jobs of all nodes.",
+    exits=(2, 7, 8, 130),
+    example="polity job list",
+)
+@json_option
+@with_location
+def list_command(as_json: bool, location: Location) -> int:
+    """List each job with its schedule, its next run time and its nodes. This works without a quorum.
+
+    A job appears on several lines if its schedule, command or --catch-up differs between nodes. The command
+    is shown only for jobs that were added on this node. To see whether the runs succeeded, use
+    `polity status`.
+    """
+    with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
+        return invocation.report(_carry_out(invocation))
+
+
+def _carry_out(invocation: Invocation) -> Answer:
     listing = list_jobs(invocation.connect(), invocation.settings)
     jobs = [_data(job, listing.services.get(job.role)) for job in listing.jobs]
     note = ""

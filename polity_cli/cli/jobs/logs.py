@@ -2,17 +2,53 @@
 
 import re
 
+import click
+
 from polity_cli.cli.common.answer import Answer
-from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import (
+    Command,
+    Options,
+    with_options,
+)
 from polity_cli.cli.common.terminal import printable
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, Unfit
 from polity_cli.jobs.results.logs import AttemptLog, latest_attempts, logs_of
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
+from polity_cli.jobs.results.output import KEPT_ATTEMPTS
+from polity_cli.jobs.schedulers.names import journal_command
 from polity_cli.roles.run.slots.runs import SlotRun
 from polity_cli.system.local_time import local_time
 
 
-def carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
+@click.command(
+    cls=Command,
+    short_help="Show the output of a job's latest run.",
+    exits=(2, 4, 5, 7, 8, 130),
+    meanings={4: "the job has not run yet", 8: "the output of the last attempt cannot be shown"},
+    example="polity job logs backup",
+)
+@click.argument("role")
+@click.option(
+    "-n",
+    "count",
+    type=click.IntRange(1, KEPT_ATTEMPTS),
+    metavar="COUNT",
+    help="How many attempts to show [default: all attempts of the latest scheduled run].",
+)
+@with_options
+def logs(role: str, count: int | None, options: Options) -> int:
+    """Show the output of a job's latest attempts, newest last. You can run this command on any node.
+
+    polity keeps the last 32 KiB of each attempt. With a systemd timer, the full output is in the journal of
+    the node that ran it. Anyone with access to the Serf cluster can read the output, unless the job was added
+    with --private-output.
+    """
+    with open_invocation("job logs", options) as invocation:
+        return invocation.report(_carry_out(invocation, check_role(role), count))
+
+
+def _carry_out(invocation: Invocation, role: str, count: int | None) -> Answer:
     session = invocation.connect()
     runs = invocation.with_retries(lambda: latest_attempts(session, role, count, invocation.deadline))
     if not runs:
@@ -41,8 +77,9 @@ def _format_attempt(role: str, log: AttemptLog) -> str:
     output = log.output
     lines = [_heading(log.run)]
     if output.size > len(output.tail):
-        journal = JobUnits.of(role).journal_command
-        rest = "" if output.in_crontab else f"; for the rest, run `{journal}` on {log.run.node}"
+        rest = (
+            f"; for the rest, run `{journal_command(role)}` on {log.run.node}" if output.has_journal else ""
+        )
         lines.append(f"(showing the end of {output.size:,} bytes{rest})")
     if output.tail:
         lines += re.split(r"\r*\n|\r", output.text.rstrip("\r\n").expandtabs())

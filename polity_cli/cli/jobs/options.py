@@ -2,45 +2,26 @@
 
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from copy import copy
-from datetime import UTC
-from math import inf
 from typing import Any
 
 import click
-from click.core import ParameterSource
 
+from polity_cli.cli.common.adding import location_to_store
 from polity_cli.cli.common.options import Location
-from polity_cli.cli.runs.run import RunCommand, bounds_of, run, with_attempts
-from polity_cli.cli.services.add import location_to_store
+from polity_cli.cli.runs.run import RunCommand, check_lease_alone, check_retry_delay, given_options, run
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.core.operations.drains import check_unreserved
-from polity_cli.core.operations.seats import check_seats
 from polity_cli.errors import BadInput
-from polity_cli.jobs.definitions.definition import JobDefinition, shell_command
+from polity_cli.jobs.definitions.definition import RUN_OPTIONS, JobDefinition, shell_command
 from polity_cli.jobs.definitions.environment import assignments_in, check_assignment, with_stored_values
 from polity_cli.jobs.definitions.schedule import Schedule
-from polity_cli.jobs.schedulers.stored import stored_job
-from polity_cli.roles.run.slots.cron import current_datetime, schedule_of, slot_of
+from polity_cli.jobs.running.run_spec import run_of
+from polity_cli.jobs.schedulers.choice import stored_job
 from polity_cli.roles.run.slots.time_zone import zone_name
-from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec, Slot
 from polity_cli.system.shell import shell_line
-
-_RUN_OPTIONS = (
-    "retries",
-    "retry_delay",
-    "start_within",
-    "max_runtime",
-    "stop_signal",
-    "lease",
-    "check",
-    "grace",
-    "kill_grace",
-    "reason",
-    "linger",
-)
 
 
 class JobCommand(RunCommand):
@@ -78,7 +59,6 @@ class JobCommand(RunCommand):
             click.Option(
                 ["--user"],
                 metavar="USER",
-                default="root",
                 help="Run CMD as this user. Only root can use this option.",
             ),
             click.Option(
@@ -116,7 +96,13 @@ class JobCommand(RunCommand):
                 is_flag=True,
                 help="Make `polity job logs` show the output only to you, on the node that ran CMD.",
             ),
-            *map(_param_of_run, _RUN_OPTIONS),
+            *map(_param_of_run, RUN_OPTIONS),
+            click.Option(
+                ["--env-file"],
+                metavar="FILE",
+                help="Like --env for each line NAME=VALUE in FILE, which is read once, now. Use it for "
+                "passwords.",
+            ),
         ]
 
 
@@ -128,7 +114,7 @@ def _param_of_run(name: str) -> click.Parameter:
     return param
 
 
-def env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ...]:
+def _env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ...]:
     """Return the variables that --env-file and --env give to a job, as NAME=VALUE. Raises BadInput."""
     for variable in env:
         check_assignment(variable)
@@ -137,34 +123,41 @@ def env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ..
     return with_stored_values([*from_file, *env], {} if old is None else old.variables)
 
 
-def definition_of(given: Mapping[str, Any], location: Location) -> JobDefinition:
-    """Build a job definition from the parameters of a `JobCommand`. Raises BadInput."""
+def definition_of(context: click.Context, location: Location) -> JobDefinition:
+    """Build a job's definition from the parameters that a `JobCommand` has parsed. Raises BadInput."""
+    given = context.params
+    env = _env_of(given["role"], given["env"], given["env_file"])
     role = composed(check_unreserved(given["role"]))
     folder = _folder_of(given["chdir"])
-    for assignment in given["env"]:
+    for assignment in env:
         check_assignment(assignment)
-    return JobDefinition(
+    job = JobDefinition(
         role,
-        _argv_of(given, folder),
+        _argv_of(given["argv"], given["shell"], env, folder),
         _schedule_of(given["at"], given["time_zone"]),
-        _run_options_in(given) | location_to_store(location),
+        _run_options_in(context) | location_to_store(location),
         given["user"],
         given["private_output"],
-        env=given["env"],
+        env=env,
         chdir=folder,
         with_service=_service_of(given["with_service"], role),
-        has_cron_environment=bool(given["cron_environment"]),
-        has_cron_umask=bool(given["cron_umask"]),
         catches_up=given["catch_up"],
     )
+    run_of(job).bounds.check()
+    return _with_cron_settings(job, given["cron_environment"], given["cron_umask"])
 
 
-def for_crontab(job: JobDefinition) -> JobDefinition:
-    """Return the job for this user's crontab. Raises BadInput."""
-    has_user = click.get_current_context().get_parameter_source("user") is not ParameterSource.DEFAULT
-    if has_user and os.geteuid():
-        raise BadInput("a job in your crontab always runs as your own user", hint="omit --user")
-    return job._replace(in_crontab=True)
+def _with_cron_settings(job: JobDefinition, environment: bool | None, umask: bool | None) -> JobDefinition:
+    """Apply --cron-environment and --cron-umask, which are None if they were not given.
+
+    A new job gets both. An existing job keeps its settings, but its umask follows a change of the other.
+    """
+    old = stored_job(job.role)
+    if environment is None:
+        environment = old is None or old.has_cron_environment
+    if umask is None:
+        umask = environment if old is None or old.has_cron_environment != environment else old.has_cron_umask
+    return job._replace(has_cron_environment=environment, has_cron_umask=umask)
 
 
 def _schedule_of(line: str, zone: str | None) -> Schedule:
@@ -172,34 +165,33 @@ def _schedule_of(line: str, zone: str | None) -> Schedule:
     return Schedule(" ".join(line.split()), "UTC" if zone == "Etc/UTC" else zone)
 
 
-def _run_options_in(given: Mapping[str, Any]) -> dict[str, str]:
-    """Return the `polity run` options that the user gave explicitly.
+def _run_options_in(context: click.Context) -> dict[str, str]:
+    """Return the `polity run` options that the user gave explicitly. Raises BadInput.
 
     The others are not stored, so they follow the defaults of later versions.
     """
-    source_of = click.get_current_context().get_parameter_source
-    options = {}
-    for name in _RUN_OPTIONS:
-        if source_of(name) is not ParameterSource.DEFAULT:
-            value = given[name]
-            options[name] = f"{value:.10g}" if isinstance(value, float) else str(value)
-    return options
+    names = given_options(context)
+    values = {name: context.params[name] for name in RUN_OPTIONS if name in names}
+    if "lease" in names:
+        check_lease_alone(names)
+    check_retry_delay(names, context.params["retries"])
+    return {
+        name: f"{value:.10g}" if isinstance(value, float) else str(value) for name, value in values.items()
+    }
 
 
-def _argv_of(given: Mapping[str, Any], folder: str) -> tuple[str, ...]:
+def _argv_of(argv: Sequence[str], script: str | None, env: Sequence[str], folder: str) -> tuple[str, ...]:
     """Return the job's command.
 
     A relative path is resolved against `folder`, or else the current directory.
     """
-    argv = given["argv"]
-    script = given["shell"]
     if script is not None and argv:
         raise BadInput(
             f"--shell and the command {shell_line(argv)} cannot be used together",
             hint="put the whole command in single quotes after --shell",
         )
     if script is not None and script.strip():
-        argv = shell_command(script, given["env"])
+        argv = shell_command(script, env)
     if not argv:
         raise BadInput(
             "the job has no command", hint="put the command after --, or in single quotes after --shell"
@@ -229,33 +221,3 @@ def _service_of(with_service: str | None, role: str) -> str:
             hint="pass the name of a service to --with, and choose a different name for the job",
         )
     return service
-
-
-def run_of(definition: JobDefinition, given: Mapping[str, Any]) -> RunSpec:
-    """Return the run for the job's latest slot. Raises BadInput."""
-    schedule = definition.schedule
-    now = current_datetime(UTC)
-    local_now = now.astimezone(schedule.tzinfo)
-    schedule_of(schedule.line, option="--at")  # `slot_of` checks it too, but its hint names --slot
-    slot = slot_of(schedule.line, local_now)
-    check_seats(definition.role, 1, slot)
-    bounds = Bounds(given["check"], given["grace"], given["kill_grace"])
-    if given["lease"]:
-        bounds = bounds_of(given["lease"])
-    connection_options = Location(**definition.location).args()
-    job = RunSpec(
-        definition.role,
-        # systemd would stop the daemons with the job's unit, but only after the role has been released.
-        CommandSpec(
-            definition.argv, connection_options, given["stop_signal"], given["linger"], leaves_daemons=False
-        ),
-        bounds,
-        Slot(slot, schedule.line),
-        reason=given["reason"],
-        wait=True,
-        # The timer cannot start the run for the next slot while this run waits.
-        wait_for_s=(schedule.next(now) - now).total_seconds(),
-        takes_over=True,
-        max_runtime_s=given["max_runtime"] or inf,
-    )
-    return with_attempts(job, given["retries"], given["retry_delay"], False, given["start_within"])

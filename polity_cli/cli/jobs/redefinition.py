@@ -6,7 +6,7 @@ from polity_cli.cli.common.typed_command import TypedOption, command_line, typed
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition, variables_in
-from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.scheduler import Scheduler
 from polity_cli.services.redefinition import StoredOption, omission_error, omitted_options
 
 _KEPT_OPTIONS = {"--cron-environment", "--cron-umask"}
@@ -17,18 +17,16 @@ _PLACEHOLDER = "<value>"
 """Stands for a new value of a variable. A shell rejects it, so a pasted command does not store it."""
 
 
-def check_nothing_omitted(new: JobDefinition, typed_argv: Sequence[str]) -> None:
+def check_nothing_omitted(scheduler: Scheduler, new: JobDefinition, typed_argv: Sequence[str]) -> None:
     """Raise BadInput if the command would change an option of the job only by omitting it.
 
     `typed_argv` is the job's command as the user has typed it. In `new`, it depends on --chdir and SHELL.
     """
-    old = stored_job(new.role)
-    if old is None or old.in_crontab != new.in_crontab:  # the other scheduler's job cannot be changed at all
+    old = scheduler.definition(new.role)  # the other scheduler's job cannot be changed at all
+    if old is None:
         return
     typed = typed_options()
-    given = _given_options(typed)
-    if new.in_crontab:
-        given.add("--time-zone")  # cron has only the machine's
+    given = _given_options(typed) | scheduler.implied_options
     if omitted := omitted_options(stored_options(old), stored_options(new), given):
         raise _refusal(old, typed, omitted, typed_argv)
 

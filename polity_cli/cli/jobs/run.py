@@ -7,14 +7,20 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
+import click
+
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.interruption import stop_timer
-from polity_cli.cli.common.invocation import Invocation
+from polity_cli.cli.common.invocation import Invocation, open_invocation
+from polity_cli.cli.common.options import (
+    Command,
+    Options,
+    json_option,
+)
 from polity_cli.cli.common.terminal import status_line
+from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import BadInput, PolityError
-from polity_cli.jobs.schedulers import manual, scheduler
-from polity_cli.jobs.schedulers.stored import stored_job
-from polity_cli.jobs.schedulers.timers import install
+from polity_cli.jobs.schedulers.choice import check_not_of_other_user, find_job
 from polity_cli.roles.run.command_runs import RunOutcome
 from polity_cli.roles.run.slots.attempts import split_attempt
 from polity_cli.system.shell import shell_word
@@ -22,18 +28,42 @@ from polity_cli.system.shell import shell_word
 _STDOUT, _STDERR = 1, 2
 
 
-def carry_out(invocation: Invocation, role: str) -> int:
+@click.command(
+    cls=Command,
+    short_help="Start a job now, on this node.",
+    exits=(2, 3, 5, 6, 7, 8, 121, 122, 123, 124, 125, 126, 127, 130),
+    meanings={
+        3: (
+            "nothing was started: the job is already running or is paused, this node is drained or not "
+            "eligible, or the --with service is not up here"
+        ),
+        123: "the --with service crashed or left this node",
+    },
+    example="polity job run backup",
+)
+@click.argument("role")
+@json_option
+def run(role: str, as_json: bool) -> int:
+    """Run a job on this node now, show its output, and exit with its exit code.
+
+    The run counts as another attempt at the latest scheduled run, so a success makes up for a failed or
+    missed one. It does not start while another attempt is running. Ctrl-C stops the job, but losing the
+    terminal does not. With --json, the job's output goes to stderr.
+    """
+    with open_invocation("job run", Options(as_json=as_json)) as invocation:
+        return _carry_out(invocation, check_role(role))
+
+
+def _carry_out(invocation: Invocation, role: str) -> int:
     """Run the job, and return its exit code. Raises PolityError."""
-    job = stored_job(role)
-    if job is None:
-        scheduler.check_not_of_other_user(role, invocation.settings)
+    found = find_job(role)
+    if found is None:
+        check_not_of_other_user(role, invocation.settings)
         raise BadInput(
             f"the job {role} was not added on this node",
             hint="run `polity job list` to see which nodes have it. To repeat a `polity run --slot`, run its "
             "command with --rerun",
         )
-    if not job.in_crontab:
-        install.check_root()
     interruption = invocation.interruption
     status_line.stop()  # the job's output follows
     interruption.listen()
@@ -44,8 +74,7 @@ def carry_out(invocation: Invocation, role: str) -> int:
         stop_timer()  # the command may take a while to stop
         return interruption.signal != signal.SIGHUP  # the job outlives a lost terminal
 
-    start = manual.start_like_cron if job.in_crontab else manual.start
-    report = start(role, show, interruption, cancels)
+    report = found.scheduler.start_manually(role, show, interruption, cancels)
     if report is not None:
         return _print_result(invocation, role, report)
     hint = f"run `polity job logs {shell_word(role)}` to see the job's output so far"

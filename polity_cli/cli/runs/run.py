@@ -1,7 +1,7 @@
 """Defines `polity run`, which runs a command while holding a role, and validates its options."""
 
 import signal
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from math import inf
 
 import click
@@ -327,11 +327,13 @@ def run(
     """
     reserve_terminal_signals()
     preload()
+    given = given_options(click.get_current_context())
     with run_report.report_start_failure(result.report, role):
         terminal.log_to_terminal()
         bounds = Bounds(timing.check, timing.grace, timing.kill_grace)
         if timing.lease is not None:
-            bounds = bounds_of(timing.lease)
+            check_lease_alone(given)
+            bounds = Bounds.of_lease(timing.lease)
         keep_option = _keep_option(holding)
         slot = _slot(slots.line, slots.slot_id, keep_option)
         health_check = health_of(*health)
@@ -359,7 +361,8 @@ def run(
             raise _not_for_a_service(option)
         if process.leave_running:
             _check_leave_running(spec, slots.retries)
-        spec = with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
+        check_retry_delay(given, slots.retries)
+        spec = _with_attempts(spec, slots.retries, slots.retry_delay, slots.rerun, slots.start_within)
         with suggesting_shell(argv):
             run_command.check(spec, options)
         if process.no_new_privileges:
@@ -370,26 +373,34 @@ def run(
     )
 
 
-def bounds_of(lease_s: int) -> Bounds:
-    """Return the bounds for --lease. Raises BadInput if the user has set one of them too."""
-    source_of = click.get_current_context().get_parameter_source
+def check_lease_alone(given: Container[str]) -> None:
+    """Raise BadInput if the `given` options include one that --lease sets."""
     for name in ("check", "grace", "kill_grace"):
-        if source_of(name) is not ParameterSource.DEFAULT:
+        if name in given:
             raise BadInput(
                 f"--lease and --{name.replace('_', '-')} cannot be used together",
                 hint="use --lease alone, or --take-over with --check, --grace and --kill-grace",
             )
-    return Bounds.of_lease(lease_s)
 
 
-def with_attempts(
+def check_retry_delay(given: Container[str], retries: int) -> None:
+    """Raise BadInput if the `given` options include a --retry-delay that has no effect."""
+    if "retry_delay" in given and not retries:
+        raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
+
+
+def given_options(context: click.Context) -> set[str]:
+    """Return the names of the parameters that the user has given."""
+    return {
+        name for name in context.params if context.get_parameter_source(name) is not ParameterSource.DEFAULT
+    }
+
+
+def _with_attempts(
     spec: RunSpec, retries: int, delay_s: float, rerun: bool, within_s: float | None
 ) -> RunSpec:
     """Return the job with its retry, rerun and start time options applied. Raises BadInput."""
     slot = spec.slot
-    has_delay = click.get_current_context().get_parameter_source("retry_delay") is not ParameterSource.DEFAULT
-    if has_delay and not retries:
-        raise BadInput("--retry-delay has no effect without --retries", hint="add --retries N, such as 2")
     if within_s is not None and not (slot and slot.line):
         raise BadInput(
             "--start-within needs --slot",

@@ -1,14 +1,21 @@
 """Implements `polity service add`, which adds or changes a managed service on this node."""
 
-import os
 import signal
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import nullcontext, suppress
 from typing import Any
 
 import click
 
 from polity_cli.cli.common import terminal
+from polity_cli.cli.common.adding import (
+    describe_differences,
+    dry_run_option,
+    location_to_store,
+    preview,
+    refuse_unless_dry_run,
+    replace_option,
+)
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import (
@@ -20,15 +27,13 @@ from polity_cli.cli.common.options import (
     json_option,
     with_location,
 )
-from polity_cli.cli.services.options import dry_run_option, replace_option, with_service_definition
+from polity_cli.cli.services.options import with_service_definition
 from polity_cli.cli.services.redefinition import checked_differences
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
-from polity_cli.core.config.environment import variable
-from polity_cli.core.config.paths import expanded
 from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.wire.fence import Fence
-from polity_cli.errors import BadInput, NoQuorum, NotFounded, SerfError, Unfit
+from polity_cli.errors import NoQuorum, NotFounded, SerfError, Unfit
 from polity_cli.roles.run.spec import RunSpec
 from polity_cli.services.units import pending_change
 from polity_cli.services.units.definition import Definition
@@ -64,11 +69,6 @@ from polity_cli.system.shell import shell_word
 from polity_cli.system.signals import STOP_SIGNALS
 from polity_cli.system.systemd import State
 from polity_cli.system.unit_files import FileChanges
-
-_VARIABLES = Location(
-    "SERF_RPC_ADDR", "POLITY_RPC_AUTH_FILE", "POLITY_STATE_DIR", "POLITY_NAMESPACE", "POLITY_CONFIG"
-)
-_PATH_OPTIONS = ("rpc_auth_file", "state_dir", "config")
 
 
 @click.command(
@@ -390,18 +390,6 @@ def _say_warning(text: str) -> None:
     terminal.say(f"warning: {text}")
 
 
-def refuse_unless_dry_run(refusal: BadInput | None, warn: Callable[[str], object], *, dry_run: bool) -> None:
-    """Raise a refusal that the same command on another node can lift. A dry run only warns of it.
-
-    A playbook makes its dry runs on all nodes before it changes any.
-    """
-    if refusal is None:
-        return
-    if not dry_run:
-        raise refusal
-    warn(f"without --dry-run, this command would be refused: {refusal}; {refusal.hint}")
-
-
 def _describe_effects(
     plan: ServicePlan, service: ManagedService, definition: Definition, verb: str
 ) -> list[str]:
@@ -427,37 +415,7 @@ def _describe_effects(
     return lines
 
 
-def describe_differences(heading: str, differences: Sequence[str]) -> list[str]:
-    """Return the lines that list how a definition changes, or none if it does not."""
-    return [f"{heading} on this node:", *(f"  {line}" for line in differences)] if differences else []
-
-
 def facts_of(definition: Definition) -> dict[str, Any]:
     """Return the JSON keys that list the service's resources."""
     units = definition.services or definition.mounts
     return {"unit": units[-1] if units else "", "members": list(definition.resources)}
-
-
-def location_to_store(location: Location) -> dict[str, str]:
-    """Return the location options to store in a unit.
-
-    Variables and relative paths are resolved, because the unit inherits neither the environment nor the
-    working directory of `add`.
-    """
-    values = {}
-    for name, given, name_of_variable in zip(Location._fields, location, _VARIABLES, strict=True):
-        if value := given or variable(os.environ, str(name_of_variable)):
-            values[name] = os.path.abspath(expanded(value)) if name in _PATH_OPTIONS else value
-    return values
-
-
-def preview(data: dict[str, Any], changes: FileChanges, then: list[str]) -> Answer:
-    """Return the answer of --dry-run: the changes to files, and `then` the other effects."""
-    lines = []
-    for path, text in changes.written.items():
-        if path in changes.private:
-            lines.append(f"would write {path}, which other users cannot read")
-        else:
-            lines += [f"would write {path}:", *(f"  {line}" for line in text.splitlines() if line)]
-    lines += [f"would delete {path}" for path in changes.deleted]
-    return Answer({"outcome": "dry_run", **data}, "\n".join([*lines, *then]))

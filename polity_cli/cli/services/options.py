@@ -29,16 +29,6 @@ _DEFAULT_LEASE_S = 10
 _MAX_RESTARTS = 100
 """There is no pause between restarts, so this limit makes a broken service fail over soon."""
 
-dry_run_option = click.option(
-    "--dry-run", is_flag=True, help="Show what would change, without changing anything."
-)
-replace_option = click.option(
-    "--replace",
-    "replaces",
-    is_flag=True,
-    help="Confirm that this command is the whole definition, so that the options which it omits are dropped.",
-)
-
 
 def with_service_definition(function: Function) -> Function:
     """Add the arguments that define a service, passed as `spec` and `definition`. The role may be empty."""

@@ -6,16 +6,16 @@ from contextlib import nullcontext
 
 import click
 
+from polity_cli.cli.common.adding import dry_run_option, preview
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Location, Options, json_option
 from polity_cli.cli.common.retirement import retire
 from polity_cli.cli.services import add as service_add
-from polity_cli.cli.services.options import dry_run_option
 from polity_cli.core.wire.fence import Fence
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.jobs.definitions.definition import options_in
-from polity_cli.jobs.schedulers.removal import check_no_job_runs_with
+from polity_cli.jobs.removal import check_no_job_runs_with
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.dropins import inspection, layout
 from polity_cli.services.units.resources import starters
@@ -107,7 +107,7 @@ def _remove_service(
         effects = [f"would leave {definition.text} {state}"]
         if changes.written:
             effects.append("would delete these drop-ins too, unless another node may have the service")
-        return service_add.preview(data, changes, effects)
+        return preview(data, changes, effects)
     uninstall.remove(target, keeps_running=keeps_running)
     sentences = list(_describe_kept_running(definition)) if keeps_running else [_describe_stop(definition)]
     if options:  # otherwise only drop-ins were left, and the role is a guess
@@ -145,7 +145,7 @@ def _repeat_removal(target: uninstall.Target, *, force: bool, dry_run: bool) -> 
     data = service_add.facts_of(definition) | _NO_CHANGES
     data |= {"files": changes.paths, "guarded": bool(why_guarded)}
     if dry_run and changes.paths:
-        return service_add.preview(data, changes, [])
+        return preview(data, changes, [])
     sentences = [f"{removed_standby.name_of(definition)} was already removed from this node."]
     if changes.paths:
         sentences.append("Its units can start again.")

@@ -1,11 +1,8 @@
 """Defines the `polity service` command group, which loads its subcommands on demand."""
 
-from importlib import import_module
-
 import click
 
-from polity_cli.cli.common.options import CommandGroup
-from polity_cli.cli.group import GuessingGroup
+from polity_cli.cli.common.subcommands import LazySubcommands
 
 _FUNCTIONS = {
     "accept-loss": ("accept_loss", "accept_loss"),
@@ -23,22 +20,10 @@ _FUNCTIONS = {
 """The module and the function of each command."""
 
 
-class _LazyCommands(GuessingGroup, CommandGroup):
-    """Imports only the command that runs, so that supervisors do not keep all commands in memory."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(_FUNCTIONS)
-
-    def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
-        if name not in _FUNCTIONS:
-            return None
-        module, function = _FUNCTIONS[name]
-        command: click.Command = getattr(import_module(f"polity_cli.cli.services.{module}"), function)
-        return command
-
-
 @click.group(
-    cls=_LazyCommands,
+    cls=LazySubcommands,
+    package="polity_cli.cli.services",
+    functions=_FUNCTIONS,
     short_help="Keep a service running on one node, with failover.",
     exits=(2,),
     example="polity service add nginx",

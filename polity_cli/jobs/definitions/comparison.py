@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.definition import LOCATION, JobDefinition, option_args
-from polity_cli.jobs.running.program import account_of
+from polity_cli.jobs.definitions.environment import account_of
 from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, CommandSpec, RunSpec
 from polity_cli.services.redefinition import StoredOption, StoredOptions
 
@@ -35,7 +35,7 @@ _DEFAULTS = option_args(
 
 def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     """Return the command, and the values of each stored option that is not at its default, except --env."""
-    args = job._replace(user=_user_name(job.user), env=(), env_id=0).args()
+    args = job._replace(user=_user_name(job.stored_user), env=(), env_id=0).args()
     options = defaultdict(list)
     for arg in args[: args.index("--")]:
         name, _, value = arg.partition("=")
@@ -53,7 +53,7 @@ def stored_options(job: JobDefinition) -> StoredOptions:
     values = {"--at": job.schedule.line, "--time-zone": job.schedule.zone}
     values |= {"--with": job.with_service, "--chdir": job.chdir}
     options = [StoredOption.of(name, value, effect=value) for name, value in values.items() if value]
-    options.append(StoredOption.of("--user", job.user, effect=_user_name(job.user)))
+    options.append(StoredOption.of("--user", job.stored_user, effect=_user_name(job.stored_user)))
     for arg in option_args({key: value for key, value in job.options.items() if key not in LOCATION}):
         name, _, value = arg.partition("=")
         options.append(StoredOption.of(name, value, effect=None if arg in _DEFAULTS else value))

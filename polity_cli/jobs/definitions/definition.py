@@ -1,19 +1,36 @@
 """Defines `JobDefinition`, and converts it to and from a command line.
 
-The command line in the job's systemd unit, or in its file (`job_file.py`), is the only stored copy, so later
-versions must be able to read it. Only the values of --env are stored elsewhere (`env_files.py`).
+The command line in the job's systemd unit, or in its file (`cron/job_file.py`), is the only stored copy, so
+later versions must be able to read it. Only the values of --env are stored elsewhere (`timers/env_files.py`).
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.config.installed import is_for_cluster
+from polity_cli.core.config.settings import Settings
 from polity_cli.jobs.definitions.schedule import Schedule
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.system.clock import time
 
 LOCATION = "rpc_addr", "rpc_auth_file", "state_dir", "namespace", "config"
 """The options that select the Serf agent, the namespace and the files that a job uses on this node."""
+RUN_OPTIONS = (
+    "retries",
+    "retry_delay",
+    "start_within",
+    "max_runtime",
+    "stop_signal",
+    "lease",
+    "check",
+    "grace",
+    "kill_grace",
+    "reason",
+    "linger",
+)
+"""The options that a job shares with `polity run`."""
 _ENV_PREFIX = "--env="
+_OWNER = "root"
 
 
 class JobDefinition(NamedTuple):
@@ -26,8 +43,8 @@ class JobDefinition(NamedTuple):
     argv: tuple[str, ...]
     schedule: Schedule
     options: Mapping[str, str] = frozendict()
-    user: str = "root"
-    """The user of the command. In a crontab, root stands for whoever owns the crontab."""
+    user: str | None = None
+    """The user of the command. None is the user who has added the job, which for a timer is root."""
     is_private: bool = False
     """Whether the output stays on its node."""
     since: int = 0
@@ -45,8 +62,6 @@ class JobDefinition(NamedTuple):
     """Whether a time that was missed while the job's nodes were off runs after the boot."""
     env_id: int = 0
     """The number of the env file, or 0 if there is none. Units up to 0.11.0 contain the values instead."""
-    in_crontab: bool = False
-    """Whether a user's crontab starts the job, instead of a systemd timer."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -66,9 +81,9 @@ class JobDefinition(NamedTuple):
         return any("=" not in assignment for assignment in self.env)
 
     @property
-    def has_values_in_unit(self) -> bool:
-        """Whether this stored job has its --env values in its units, where every user can read them."""
-        return bool(self.env) and not self.env_id and not self.in_crontab
+    def stored_user(self) -> str:
+        """The value of --user in stored arguments and in reports, where root also stands for None."""
+        return _OWNER if self.user is None else self.user
 
     @property
     def script(self) -> str | None:
@@ -77,6 +92,10 @@ class JobDefinition(NamedTuple):
         if text.strip() and self.argv == shell_command(text, self.env):
             return text
         return None
+
+    def belongs_to(self, settings: Settings) -> bool:
+        """Return whether the job belongs to the cluster that these settings refer to."""
+        return is_for_cluster(self.location, settings)
 
     def is_newer_than(self, slot: str) -> bool:
         """Return whether the slot was due before this node got the schedule, and so must not run.
@@ -89,7 +108,7 @@ class JobDefinition(NamedTuple):
     def args(self) -> list[str]:
         """Return the arguments of `polity job supervise`."""
         schedule = {"at": self.schedule.line, "time_zone": self.schedule.zone}
-        args = option_args({**schedule, "user": self.user, **self.options, "since": str(self.since)})
+        args = option_args({**schedule, "user": self.stored_user, **self.options, "since": str(self.since)})
         args += [f"{option}={value}" for option, value in self._environment_options(self.env_names)]
         if self.has_cron_environment:
             args.append("--cron-environment")
@@ -109,8 +128,8 @@ class JobDefinition(NamedTuple):
         Other nodes need the values of --env, which `hides_values` omits.
         """
         options = [("--at", self.schedule.line), ("--time-zone", self.schedule.zone)]
-        if self.user != "root":
-            options.append(("--user", self.user))
+        if self.stored_user != _OWNER:
+            options.append(("--user", self.stored_user))
         options += self._environment_options(self.env_names if hides_values else self.env)
         options += [(_option_named(name), value) for name, value in self.options.items()]
         command = list(self.argv)
@@ -162,7 +181,7 @@ class JobDefinition(NamedTuple):
             role,
             (program, *arguments),
             schedule,
-            user=user,
+            user=None if user == _OWNER else user,
             since=since,
             env=tuple(arg.removeprefix(_ENV_PREFIX) for arg in args[:dashes] if arg.startswith(_ENV_PREFIX)),
             chdir=given.pop("chdir", ""),

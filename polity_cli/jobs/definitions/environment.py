@@ -1,13 +1,16 @@
-"""Validates a job's --env variables, and reads the system variables that cron would set."""
+"""Finds a job's user, validates its --env variables, and reads the system variables that cron would set."""
 
 import codecs
 import os
+import pwd
 import re
 from collections.abc import Container, Iterable, Mapping
 
 from polity_cli.errors import BadInput
 from polity_cli.system.unit_files import read
 
+PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+"""The search path of a job, unless it sets its own."""
 FILES = "/etc/environment", "/etc/default/locale"
 """The files that pam_env reads in Debian's /etc/pam.d/cron. The later file takes precedence.
 
@@ -22,6 +25,16 @@ _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
 _RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
 """These are reserved, because `roles/run/releasing/abandoned_roles.py` finds leftover processes by them."""
+
+
+def account_of(user: str) -> pwd.struct_passwd:
+    """Look a user up by name or number. Raises BadInput."""
+    try:
+        return pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+    except KeyError, ValueError:
+        raise BadInput(
+            f"this node has no user {user!r}", hint="create the user, or add the job with another --user"
+        ) from None
 
 
 def check_assignment(assignment: str) -> None:

@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.errors import BadInput
-from polity_cli.monitoring.status.schedules import offsets_of
 from polity_cli.roles.run.slots.cron import (
     is_same_run,
     next_slot,
+    offsets_of,
     schedule_of,
     slot_of,
     time_of,

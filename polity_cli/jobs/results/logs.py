@@ -7,7 +7,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.operations.reports import alive_nodes
 from polity_cli.jobs.results.output import KEPT_ATTEMPTS, Output, OutputState, fetch
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
+from polity_cli.jobs.schedulers.names import journal_command
 from polity_cli.roles.run.slots.runs import SlotRun, read_runs
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
 from polity_cli.system.clock import Deadline
@@ -48,7 +48,7 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
     """Ask the node of each attempt for its output. A silent node is asked only once. Raises SerfError."""
     alive = alive_nodes(session)
     silent = set[str]()
-    journal = JobUnits.of(role).journal_command
+    journal = journal_command(role)
     for run in runs:
         output = Output(OutputState.NO_ANSWER)
         if not run.node:
@@ -61,6 +61,6 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
             output = fetch(session, settings, run.node, role, run.recorded, Deadline(QUERY_TIMEOUT_S))
         if output.state is OutputState.NO_ANSWER:
             silent.add(run.node)
-        try_journal = "" if output.in_crontab else f": try `{journal}` there"
+        try_journal = f": try `{journal}` there" if output.has_journal else ""
         why = _WHY_MISSING.get(output.state, "").format(node=run.node, try_journal=try_journal)
         yield AttemptLog(run, output, why)

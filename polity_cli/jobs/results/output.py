@@ -6,7 +6,6 @@ belongs to the user of `polity agent`, which serves it, unless the job's output 
 
 import os
 import re
-from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -15,15 +14,16 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.questions import Body, decode, encode
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.inventory import belongs_to
+from polity_cli.jobs.schedulers.choice import find_job
 from polity_cli.jobs.schedulers.names import OUTPUT_TOPIC
-from polity_cli.jobs.schedulers.stored import output_folder, stored_job
+from polity_cli.jobs.schedulers.scheduler import Scheduler
 from polity_cli.system import files
 from polity_cli.system.clock import Deadline
 
 TAIL_BYTES = 32 << 10
 """How much output is kept per attempt. It is small, because it shares a connection with lease heartbeats."""
 KEPT_ATTEMPTS = 20
+_NO_JOURNAL = "in_crontab"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 
 
@@ -42,12 +42,16 @@ class Output(NamedTuple):
     state: OutputState
     tail: bytes = b""
     size: int = 0
-    in_crontab: bool = False
-    """Whether cron starts the job, so that no journal has the rest of the output."""
+    has_journal: bool = True
+    """Whether the node's journal has the rest of the output."""
 
     @property
     def text(self) -> str:
         return self.tail.decode(errors="backslashreplace")
+
+    def body(self) -> Body:
+        """Return the form for a file or for another node."""
+        return {"state": self.state, "tail": self.tail, "size": self.size, _NO_JOURNAL: not self.has_journal}
 
     @staticmethod
     def of(body: Body | None) -> Output:
@@ -56,46 +60,43 @@ class Output(NamedTuple):
             case {"state": str(state), "tail": bytes(tail), "size": int(size), **rest} if state in tuple(
                 OutputState
             ):
-                in_crontab = rest.get("in_crontab") is True
-                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)), in_crontab)
+                has_journal = rest.get(_NO_JOURNAL) is not True
+                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)), has_journal)
         return Output(OutputState.UNREADABLE)
 
 
-def save(job: JobDefinition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
+def save(scheduler: Scheduler, job: JobDefinition, state_dir: str, slot: str, tail: bytes, size: int) -> None:
     """Save an attempt's output, and delete the oldest files.
 
     `slot` includes the attempt number. Raises OSError.
     """
-    folder = Path(output_folder(job))
-    if job.in_crontab and not folder.parent.exists():  # the job was removed during this run
+    if not scheduler.make_output_folder(job.role):
         return
-    for each in (folder,) if job.in_crontab else (folder.parent, folder):
-        each.mkdir(exist_ok=True)
-        each.chmod(0o755)  # whatever the job's umask
+    folder = Path(scheduler.output_folder(job.role))
     others = [path for path in folder.iterdir() if path.name != slot]
     others.sort(key=os.path.getmtime, reverse=True)
     for old in others[KEPT_ATTEMPTS - 1 :]:
         old.unlink()
-    output = Output(OutputState.PRIVATE if job.is_private else OutputState.SHOWN, tail, size, job.in_crontab)
-    files.replace(str(folder / slot), encode(output._asdict()), 0o600)
-    if not job.is_private and not job.in_crontab:
-        with suppress(FileNotFoundError):
-            os.chown(folder / slot, os.stat(state_dir).st_uid, -1)
+    state = OutputState.PRIVATE if job.is_private else OutputState.SHOWN
+    files.replace(str(folder / slot), encode(Output(state, tail, size, scheduler.has_journal).body()), 0o600)
+    if not job.is_private:
+        scheduler.give_to_agent(str(folder / slot), state_dir)
 
 
 def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:
     """Return what this node has kept of an attempt. Output that was private once stays private."""
-    job = stored_job(role)
-    if job is None or not belongs_to(job, settings):
+    found = find_job(role)
+    if found is None or not found.job.belongs_to(settings):
         return Output(OutputState.NOT_ADDED)
+    scheduler, job = found
     if job.is_private and not with_private:
         return Output(OutputState.PRIVATE)
     if not _SLOT.fullmatch(slot):
         return Output(OutputState.NOT_KEPT)
     try:
-        output = Output.of(decode(Path(output_folder(job), slot).read_bytes()))
+        output = Output.of(decode(Path(scheduler.output_folder(job.role), slot).read_bytes()))
     except FileNotFoundError:
-        return Output(OutputState.NOT_KEPT, in_crontab=job.in_crontab)
+        return Output(OutputState.NOT_KEPT, has_journal=scheduler.has_journal)
     except OSError:
         return Output(OutputState.UNREADABLE)
     if output.state is OutputState.PRIVATE:

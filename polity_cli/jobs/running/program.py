@@ -9,29 +9,18 @@ from contextlib import contextmanager
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.definitions.environment import system_variables
+from polity_cli.jobs.definitions.environment import PATH, account_of, system_variables
 from polity_cli.jobs.running.limits import Limit, limits_of, own_limit
 from polity_cli.jobs.running.umask import cron_umask
 from polity_cli.system import processes
 from polity_cli.system.log import logger
 from polity_cli.system.shell import shell_line
 
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _CARRIER_PREFIX = "POLITY_ENV_"
 
 
-def account_of(user: str) -> pwd.struct_passwd:
-    """Look a user up by name or number. Raises BadInput."""
-    try:
-        return pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
-    except KeyError, ValueError:
-        raise BadInput(
-            f"this node has no user {user!r}", hint="create the user, or add the job with another --user"
-        ) from None
-
-
 def command_of(job: JobDefinition) -> tuple[str, ...]:
-    """Return the command with which root, or the owner of a crontab, runs the job.
+    """Return the command with which polity starts the job.
 
     Each tool in it execs the next. Only root can raise limits, so they come first. The variables come last,
     so that no LD_PRELOAD reaches a process of root. The command needs `carriers_of(job)` in its environment.
@@ -39,18 +28,26 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
     """
     public: dict[str, str] = {}
     prefix: list[str] = []
-    is_prepared_by_cron = job.in_crontab and account_of(job.user).pw_uid == 0
-    if job.has_cron_environment and not is_prepared_by_cron:
+    if job.has_cron_environment:
         public = system_variables(os.environ)
-        prefix = _limits_prefix(account_of(job.user))
-    if job.has_cron_umask and not is_prepared_by_cron:
-        prefix += _umask_prefix(account_of(job.user))
+        prefix = _limits_prefix(_account_running(job))
+    if job.has_cron_umask:
+        prefix += _umask_prefix(_account_running(job))
     argv = job.argv
     # The program may be on a disk that the job's service has not mounted yet. Starting it through env(1)
     # defers the lookup.
     if public or job.env or job.chdir or job.with_service:
         argv = with_environment(job, public)
     return *prefix, *as_user(job.user, argv)
+
+
+def _account_running(job: JobDefinition) -> pwd.struct_passwd:
+    return account_of(str(os.geteuid()) if job.user is None else job.user)
+
+
+def changes_user(user: str | None) -> bool:
+    """Return whether a job with this --user runs as another user than polity. Raises BadInput."""
+    return user is not None and account_of(user).pw_uid != 0
 
 
 def with_errors_on_stdout(argv: Sequence[str]) -> tuple[str, ...]:
@@ -85,11 +82,11 @@ def with_environment(job: JobDefinition, public: Mapping[str, str]) -> tuple[str
     return *args, *argv
 
 
-def as_user(user: str, argv: Sequence[str]) -> tuple[str, ...]:
+def as_user(user: str | None, argv: Sequence[str]) -> tuple[str, ...]:
     """Return the command by which root runs `argv` as `user`. su(1) would start a shell. Raises BadInput."""
-    account = account_of(user)
-    if account.pw_uid == 0:
+    if user is None or not changes_user(user):
         return tuple(argv)
+    account = account_of(user)
     name = account.pw_name
     home = account.pw_dir
     folder = home if os.path.isdir(home) and os.access(home, os.X_OK) else "/"
@@ -170,9 +167,9 @@ def _search_path(path: str | None) -> Iterator[None]:
         os.environ["PATH"] = before
 
 
-def _check_permission(user: str, path: str, verb: str) -> None:
+def _check_permission(user: str | None, path: str, verb: str) -> None:
     """Raise BadInput if `user` may not execute a file or enter a folder. Only root can find out."""
-    if account_of(user).pw_uid == 0 or os.geteuid() != 0:
+    if not changes_user(user) or os.geteuid() != 0:
         return
     test = as_user(user, [_tool_path("test"), "-x", path])
     done = subprocess.run(test, capture_output=True, errors="replace")

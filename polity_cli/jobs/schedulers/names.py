@@ -1,15 +1,41 @@
 """Defines the names through which the agent finds jobs, without loading the rest of this package."""
 
+import hashlib
 import os
+import re
 from glob import glob
 
 from polity_cli.core.config.agent_records import own_home
 from polity_cli.core.config.paths import escaped
+from polity_cli.core.consensus.names import composed
 from polity_cli.system import systemd
+from polity_cli.system.shell import shell_word
 
 UNIT_PREFIX = "polity-job@"
 OUTPUT_TOPIC = "output"
 DEFINITION_FILE = "job.json"
+
+
+def name_of(role: str) -> str:
+    """Return the name that a job has in its files, its units and its cron entry.
+
+    Special characters become _, and a digest keeps such names unique. systemd's own escaping could make the
+    name too long.
+    """
+    role = composed(role)
+    plain = re.sub(r"^\W|[^\w.-]", "_", role, flags=re.ASCII)
+    digest = hashlib.sha256(role.encode(errors="replace")).hexdigest()[:12]
+    return role if plain == role else f"{plain}-{digest}"
+
+
+def journal_command(role: str) -> str:
+    """Return the command that shows the whole output of a job with a timer."""
+    return f"journalctl -t {UNIT_PREFIX}{name_of(role)}"
+
+
+def logs_hint(role: str) -> str:
+    """Return the hint for a job that is running."""
+    return f"`polity job logs {shell_word(role)}` shows its output so far"
 
 
 def installed_names() -> list[str]:

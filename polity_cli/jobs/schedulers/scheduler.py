@@ -1,127 +1,167 @@
-"""Decides whether systemd or this user's crontab starts a job, and refuses what that scheduler cannot do."""
+"""Defines `Scheduler`, the interface to whatever stores a node's jobs and starts them on time."""
 
-import os
-from collections.abc import Callable
-from datetime import UTC
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple
 
-from polity_cli.core.config.agent_records import INSTALLED, read_record, record_path
-from polity_cli.core.config.settings import Settings
-from polity_cli.core.transport.presence import ask_presence
-from polity_cli.errors import BadInput, Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running
-from polity_cli.jobs.schedulers.cron.job_file import JobFile
-from polity_cli.jobs.schedulers.stored import stored_job
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
-from polity_cli.roles.run.slots.cron import current_datetime
-from polity_cli.serf.listener import account_name
-from polity_cli.system import systemd
-from polity_cli.system.crontab import CronUnavailable, read_crontab
-from polity_cli.system.shell import shell_word
+from polity_cli.jobs.schedulers.names import name_of
+from polity_cli.system.stop import Stop
+from polity_cli.system.unit_files import FileChanges
+
+type Warn = Callable[[str], object]
+type Show = Callable[[bytes], object]
+type JobProblem = tuple[str, str]
+"""What is wrong with a job, and a hint. Other nodes see the first text, so it must not quote the command."""
 
 
-def uses_crontab(settings: Settings) -> bool:
-    """Return whether this user's new jobs go into a crontab.
+class JobPlan(NamedTuple):
+    """What installing a job would change."""
 
-    Among ordinary users, only the agent's has such jobs, because the agent must read them to report them.
+    job: JobDefinition
+    files: FileChanges
+    has_changes: bool
+    action: str
+    """What `install` would do, as it follows "would"."""
+    entry: str | None = None
+    """The job's line in a crontab."""
+
+
+class RemovalPlan(NamedTuple):
+    """What removing a job would change."""
+
+    files: FileChanges
+    effect: str
+    """What else `remove` would do, as a line for --dry-run."""
+    result: str
+    """The sentence that reports the removal."""
+    remains: str = ""
+    """A sentence about what `remove` leaves behind."""
+
+
+class JobInspection(NamedTuple):
+    """A stored job, and the problems that take too long to find for each report."""
+
+    job: JobDefinition | None
+    """None if the definition cannot be read."""
+    problems: Sequence[JobProblem]
+
+
+class Scheduler(ABC):
+    """Stores this node's jobs, and starts `polity` for each of them at its scheduled times.
+
+    `choice.py` chooses the scheduler. A job has a `role`, from which `name_of` derives its `name` in files.
+    Callers of `install` and `remove` hold `changing`, and can repeat either after an interruption.
     """
-    if os.geteuid() == 0:
-        return not systemd.is_running()
-    if (uid := _agent_uid(settings)) is not None:
-        return uid == os.geteuid()
-    return bool(read_record(record_path(INSTALLED, settings.namespace, settings.rpc_addr)))
 
+    has_journal: bool
+    """Whether the journal has the whole output of each run."""
+    implied_options: frozenset[str]
+    """The options whose values the scheduler dictates, so that a repeated `polity job add` may omit them."""
 
-def check_for_units(job: JobDefinition, settings: Settings, *, dry_run: bool) -> None:
-    """Raise Unfit unless this user can add the job as systemd units. Anyone may preview them."""
-    if os.geteuid() and not (dry_run and systemd.is_running()):
-        raise _not_allowed_error(settings)
-    if JobFile.of(job.role).exists():
-        raise Unfit(
-            f"{job.role} is already a job in root's crontab on this node",
-            hint=f"to let systemd start it instead, first run `polity job remove {shell_word(job.role)}`",
-        )
-    check_not_of_other_user(job.role, settings)
+    @abstractmethod
+    def names(self) -> list[str]:
+        """List the stored jobs, including those that cannot be read."""
 
+    @abstractmethod
+    def read(self, name: str) -> JobDefinition | None:
+        """Read a job. Return None if its file is missing, or not as polity wrote it."""
 
-def _not_allowed_error(settings: Settings) -> Unfit:
-    user = _other_agent_user(settings)
-    if user is None:
-        return Unfit(
-            "only root and the user of `polity agent` can add a job, and no agent is running for Serf at "
-            f"{settings.rpc_addr}",
-            hint="run `polity agent --install` first, or use sudo",
-        )
-    if user == "root":
-        return Unfit("only root can add a job on this node", hint="run it with sudo")
-    return Unfit(
-        f"only root and {user}, who runs `polity agent`, can add a job on this node",
-        hint="run it with sudo, or put `polity run --slot` into your own crontab",
-    )
+    def definition(self, role: str) -> JobDefinition | None:
+        return self.read(name_of(role))
 
+    @abstractmethod
+    def definition_path(self, name: str) -> str:
+        """Return the file that `read` reads."""
 
-def check_not_of_other_user(role: str, settings: Settings) -> None:
-    """Raise Unfit if this node has the job only in the crontab of the agent's user. Only root can tell.
+    @abstractmethod
+    def output_folder(self, role: str) -> str:
+        """Return the directory with the saved output of a job."""
 
-    No other home directory is read: its owner could block a name, and its file server could hang.
-    """
-    if stored_job(role) is not None or not (user := _other_agent_user(settings)):
-        return
-    if JobFile.of(role, os.path.expanduser(f"~{user}")).exists():
-        raise Unfit(
-            f"{role} is a job in the crontab of {user} on this node", hint=f"run this command as {user}"
-        )
+    @abstractmethod
+    def owner(self) -> str:
+        """Return the user whose jobs these are, for the node's report, or "" if they are the machine's."""
 
+    @abstractmethod
+    def check_addable(self, job: JobDefinition, warn: Warn) -> None:
+        """Raise PolityError unless the scheduler can start this job."""
 
-def check_for_crontab(job: JobDefinition, settings: Settings, warn: Callable[[str], object]) -> None:
-    """Raise PolityError unless this user's crontab can start the job."""
-    _check_options(job)
-    if os.path.exists(path_of(JobUnits.of(job.role).service)):
-        raise Unfit(
-            f"{job.role} is already one of root's jobs on this node, with a systemd timer",
-            hint="choose another name, or change that job with sudo",
-        )
-    check_not_of_other_user(job.role, settings)
-    try:
-        read_crontab()
-    except CronUnavailable as error:
-        raise Unfit(
-            f"{job.role} was not added, because {error}",
-            hint="install cron and let this user use it, or have another scheduler start `polity run --slot`",
-        ) from None
-    if not is_cron_running():
-        warn("cron is not running, so this node will not run the job until you start cron")
-    if user := _other_agent_user(settings):
-        warn(
-            f"`polity agent` runs as {user} and cannot read root's jobs. Other nodes will list this job only "
-            "once it has run, and cannot show its output"
-        )
+    @abstractmethod
+    def changing(self, roles: Sequence[str]) -> AbstractContextManager[None]:
+        """Return a lock that serializes changes to these jobs on this node. Raises Unfit."""
 
+    @abstractmethod
+    def plan(self, jobs: Sequence[JobDefinition]) -> list[JobPlan]:
+        """Return the changes that install each job. Raises PolityError."""
 
-def _check_options(job: JobDefinition) -> None:
-    if job.with_service:
-        raise BadInput(
-            "a job in a crontab cannot follow a service",
-            hint="omit --with. In the job's [roles.NAME] table, set only_if to a command that tests the "
-            "service",
-        )
-    if job.catches_up:
-        raise BadInput("a job in a crontab cannot catch up on a missed run", hint="omit --catch-up")
-    if not job.schedule.has_local_zone(current_datetime(UTC)):
-        raise BadInput(
-            f"a job in a crontab runs in this machine's time zone, and not in {job.schedule.zone}",
-            hint="omit --time-zone, or change the machine's time zone",
-        )
+    @abstractmethod
+    def install(self, plans: Sequence[JobPlan]) -> None:
+        """Carry out the plans, without interrupting a run. Raises Unfit."""
 
+    @abstractmethod
+    def plan_removal(self, role: str) -> RemovalPlan | None:
+        """Return the changes that remove a job, or None if nothing is left of it."""
 
-def _other_agent_user(settings: Settings) -> str | None:
-    """Return the name of the agent's user, or None if there is no agent or it is this user's."""
-    uid = _agent_uid(settings)
-    if uid is None or uid == os.geteuid():
-        return None
-    return account_name(uid) or str(uid)
+    @abstractmethod
+    def remove(self, role: str) -> JobDefinition | None:
+        """Stop scheduling the job, delete its files and output, and return its definition. Raises Unfit.
 
+        A note keeps the definition until `finish_removal`, so that a repeated removal can retire the role.
+        """
 
-def _agent_uid(settings: Settings) -> int | None:
-    agent = ask_presence(settings)
-    return None if agent is None else agent.uid
+    @abstractmethod
+    def finish_removal(self, role: str) -> None:
+        """Delete the note that `remove` has left. Raises Unfit."""
+
+    @abstractmethod
+    def problems(self, job: JobDefinition) -> Iterator[JobProblem]:
+        """Yield why the scheduler may not start the job. This is quick enough for each report."""
+
+    @abstractmethod
+    def inspect(self) -> Iterator[JobInspection]:
+        """Check each job more thoroughly than `problems`, for `polity doctor`."""
+
+    @abstractmethod
+    def not_exported(self) -> Iterator[str]:
+        """Yield a note on each setting of the jobs that their `polity job add` commands do not reproduce."""
+
+    @abstractmethod
+    def may_set_path(self, job: JobDefinition) -> bool:
+        """Return whether the job may get a PATH that this process does not know."""
+
+    @abstractmethod
+    def env_hashes(self, job: JobDefinition) -> tuple[str, ...]:
+        """Return the hashes of the job's --env values, even if this process cannot read the values."""
+
+    @abstractmethod
+    def stop_command(self, role: str) -> str | None:
+        """Return the command that interrupts the job, or None if its command is not running here.
+
+        A runner that only waits for its turn does not count. This asks neither Serf nor the voters.
+        """
+
+    @abstractmethod
+    def start_manually(
+        self, role: str, show: Show, stop: Stop, cancels: Callable[[], bool]
+    ) -> Mapping[str, Any] | None:
+        """Run the job now as if it was due, show its output, and return its report. Raises PolityError.
+
+        If `stop` is set, return None. `cancels` then decides whether the job is stopped first.
+        """
+
+    @abstractmethod
+    def check_still_added(self, job: JobDefinition) -> None:
+        """Raise Unfit if the job was removed while this process, its runner, was waiting."""
+
+    @abstractmethod
+    def showing_run(self, role: str) -> AbstractContextManager[None]:
+        """Return a block in which `stop_command` finds this process, which runs the job's command."""
+
+    @abstractmethod
+    def make_output_folder(self, role: str) -> bool:
+        """Create `output_folder`, or return False if the job was removed. Raises OSError."""
+
+    @abstractmethod
+    def give_to_agent(self, path: str, state_dir: str) -> None:
+        """Let the agent with this state directory read a private file of a job. Raises OSError."""

@@ -1,7 +1,7 @@
 """Determines when a job is due, from the cron schedules that the nodes report or else from its last run."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
@@ -12,7 +12,15 @@ from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.node_problems import grouped
 from polity_cli.monitoring.status.work import Level, Problem, Reported, RoleFacts
 from polity_cli.roles.run.slots.attempts import split_attempt
-from polity_cli.roles.run.slots.cron import is_same_run, next_slot, slot_of, time_of, times_of, zone_named
+from polity_cli.roles.run.slots.cron import (
+    is_same_run,
+    next_slot,
+    offsets_of,
+    slot_of,
+    time_of,
+    times_of,
+    zone_named,
+)
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, missed_after_s, slot_time
 from polity_cli.system.clock import DAY_S
 from polity_cli.system.shell import shell_word
@@ -168,15 +176,6 @@ def evaluate_zones(facts: RoleFacts, schedules: Sequence[ReportedSchedule]) -> I
         hint = "upgrade polity on this node"
     text = f"{facts.role} may have missed a run: {cause}"
     yield Problem(Level.WARNING, ProblemKind.UNKNOWN_SCHEDULE, facts.role, text, hint)
-
-
-@lru_cache(maxsize=64)
-def offsets_of(zone_name: str, day: int) -> Hashable:
-    """Return a value that is equal for zones with the same times in the next year, such as CET and Berlin."""
-    zone = zone_named(zone_name)
-    if zone is None:
-        return zone_name
-    return tuple(datetime.fromtimestamp(each * DAY_S, zone).utcoffset() for each in range(day, day + 366))
 
 
 @lru_cache(maxsize=1024)

@@ -4,10 +4,11 @@ import shlex
 
 import pytest
 
-from polity_cli.cli.jobs.job import add as job_add
+from polity_cli.cli.jobs.add import add as job_add
 from polity_cli.cli.services.add import add as service_add
 from polity_cli.core.wire.report import WorkReport, described, options_of
 from polity_cli.jobs.inventory import report_of
+from polity_cli.jobs.schedulers.choice import TIMERS
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from tests.monitoring.status.evidence import ADDED, MANAGED_SERVICE, judged, node
@@ -27,7 +28,7 @@ def reported(tmp_path):
         paper.wipe()
         paper.add(*shlex.split(line))
         for units in JobUnits.all():
-            work = report_of(units.definition())._replace(failure="", scheduled_at=NOW - 10**6)
+            work = report_of(TIMERS, units.definition())._replace(failure="", scheduled_at=NOW - 10**6)
         for managed_service in ManagedService.all():
             options = described(SupervisorCommand.of(managed_service.command()).shared_options())
             definition = managed_service.definition()
@@ -111,7 +112,7 @@ def test_an_explicit_default_does_not_differ_from_an_omitted_option(reported, co
 def test_an_option_of_a_later_version_is_compared_without_showing_its_value(reported):
     reported(f"{BACKUP} true")
     definition = JobUnits.of("backup").definition()
-    jobs = [report_of(definition._replace(options={"pin": value})) for value in ("4711", "0815")]
+    jobs = [report_of(TIMERS, definition._replace(options={"pin": value})) for value in ("4711", "0815")]
     lines = [SupervisorCommand(["polity"], [f"--pin={value}"], ["web.service"]) for value in ("4711", "0815")]
     services = [MANAGED_SERVICE._replace(options=described(line.shared_options())) for line in lines]
     for works in (jobs, services):

@@ -10,26 +10,20 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.schedulers.names import DEFINITION_FILE, crontab_folder, crontab_names
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
+from polity_cli.jobs.schedulers.names import DEFINITION_FILE, crontab_folder, name_of
 from polity_cli.system.clock import time
 from polity_cli.system.unit_files import read
 
 
 class JobFile(NamedTuple):
-    """The files of one job. `name` is that of `JobUnits`, and `home` is empty for this user's own jobs."""
+    """The files of one job. `name` is from `name_of`, and `home` is empty for this user's own jobs."""
 
     name: str
     home: str = ""
 
     @staticmethod
     def of(role: str, home: str = "") -> JobFile:
-        return JobFile(JobUnits.of(role).name, home)
-
-    @staticmethod
-    def all() -> list[JobFile]:
-        """List this user's jobs on this machine."""
-        return [JobFile(name) for name in crontab_names()]
+        return JobFile(name_of(role), home)
 
     @property
     def folder(self) -> str:
@@ -43,6 +37,11 @@ class JobFile(NamedTuple):
     def output_folder(self) -> str:
         return f"{self.folder}/output"
 
+    @property
+    def removal_note(self) -> str:
+        """The path of the job's arguments, from `Scheduler.remove` until `Scheduler.finish_removal`."""
+        return f"{self.folder}/removing.json"
+
     def exists(self) -> bool:
         return os.path.exists(self.path)
 
@@ -51,8 +50,14 @@ class JobFile(NamedTuple):
         with suppress(ValueError, LookupError, TypeError, AttributeError):
             stored = json.loads(read(self.path))
             if job := JobDefinition.of(stored["args"]):
-                complete = job._replace(env=tuple(stored["env"]), in_crontab=True)
+                complete = job._replace(env=tuple(stored["env"]))
                 return complete if complete.env_names == job.env_names and not complete.lacks_values else None
+        return None
+
+    def removed_definition(self) -> JobDefinition | None:
+        """Read the job whose removal was interrupted, if any."""
+        with suppress(ValueError, TypeError, AttributeError):
+            return JobDefinition.of(json.loads(read(self.removal_note)))
         return None
 
     def note_start(self) -> None:

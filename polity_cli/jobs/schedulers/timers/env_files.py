@@ -14,14 +14,10 @@ from contextlib import suppress
 from glob import glob
 from typing import NamedTuple
 
-from polity_cli.core.wire.report import described
-from polity_cli.jobs.definitions.definition import variables_in
+from polity_cli.jobs.definitions.env_hashes import hashes_of
 from polity_cli.jobs.schedulers.names import UNIT_PREFIX
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import read
-
-_MAX_VARIABLES = 32
-"""How many --env variables fit in a report separately. More than that are compared as one value."""
 
 
 class EnvFile(NamedTuple):
@@ -55,14 +51,6 @@ class EnvFile(NamedTuple):
         """Let the owner of the agent's `state_dir` read the hashes."""
         with suppress(OSError):  # the agent may not have been set up yet
             os.chown(self.hashes_path, os.stat(state_dir).st_uid, -1)
-
-
-def hashes_of(assignments: Sequence[str]) -> tuple[str, ...]:
-    """Return the variables' hashes, which a report shortens. All versions must compute the same ones."""
-    by_name = {name: f"{name}={value}" for name, value in sorted(variables_in(assignments).items())}
-    if len(by_name) > _MAX_VARIABLES:
-        return described({"--env": list(by_name.values())})
-    return described({f"--env {name}": [assignment] for name, assignment in by_name.items()})
 
 
 def installed_paths(name: str) -> list[str]:

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from polity_cli.core.config.settings import load
 from polity_cli.errors import PolityError, Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.schedulers.stored import stored_job
+from polity_cli.jobs.schedulers.scheduler import JobPlan
 from polity_cli.jobs.schedulers.timers import env_files, timer_stamp
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
 from polity_cli.system import files, needrestart, systemd
@@ -45,23 +45,6 @@ def changing(units: JobUnits) -> Iterator[None]:
         yield
     finally:
         os.close(fd)
-
-
-def with_default_environment(job: JobDefinition) -> JobDefinition:
-    """Return the job with cron's environment enabled if it is new. An existing job keeps its setting."""
-    old = stored_job(job.role)
-    return job._replace(has_cron_environment=old is None or old.has_cron_environment)
-
-
-def with_default_umask(job: JobDefinition) -> JobDefinition:
-    """Return the job with cron's umask enabled if it uses cron's environment.
-
-    An existing job keeps its umask setting, unless its environment setting changes.
-    """
-    old = stored_job(job.role)
-    if old is not None and old.has_cron_environment == job.has_cron_environment:
-        return job._replace(has_cron_umask=old.has_cron_umask)
-    return job._replace(has_cron_umask=job.has_cron_environment)
 
 
 def plan(units: JobUnits, job: JobDefinition, polity: Sequence[str]) -> FileChanges:
@@ -101,28 +84,29 @@ def plan_removal(units: JobUnits) -> FileChanges:
     return FileChanges({}, [*present, *env_files.installed_paths(units.name)])
 
 
-def add(units: JobUnits, changes: FileChanges, *, catches_up: bool) -> bool:
-    """Write the units and start the timer, and return whether anything has changed. Raises Unfit.
-
-    A run in progress is not interrupted.
-    """
+def add(plans: Sequence[JobPlan]) -> None:
+    """Write the units and start the timers, with one reload. No run is interrupted. Raises Unfit."""
     needrestart.exempt_units()
-    delete_removal_note(units)
-    if is_up_to_date(units, changes):
+    for each in plans:
+        units = JobUnits.of(each.job.role)
+        delete_removal_note(units)
+        if each.has_changes and each.job.catches_up and not _is_catching_up(units):
+            timer_stamp.write(units, time())
+        apply(each.files._replace(deleted=[]))
         give_hashes_to_agent(units)
-        return False
-    if catches_up and not _is_catching_up(units):
-        timer_stamp.write(units, time())
-    apply(changes._replace(deleted=[]))
-    give_hashes_to_agent(units)
-    systemd.systemctl("enable", "--", units.timer)  # also reloads the units, and so sets the new times
-    # Until that reload, systemd would have started the job with the previous env file.
-    apply(FileChanges({}, [path for path in changes.deleted if os.path.lexists(path)]))
-    systemd.systemctl("start", "--", units.timer, units.marker)
-    revive_timer(units)
-    if not catches_up:
-        timer_stamp.delete(units)
-    return True
+    changed = {JobUnits.of(each.job.role): each for each in plans if each.has_changes}
+    if not changed:
+        return
+    # This also reloads the units, and so sets the new times.
+    systemd.systemctl("enable", "--", *(units.timer for units in changed))
+    # Until that reload, systemd would have started a job with its previous env file.
+    unused = [*each.files.deleted for each in changed.values()]
+    apply(FileChanges({}, [path for path in unused if os.path.lexists(path)]))
+    systemd.systemctl("start", "--", *[*(units.timer, units.marker) for units in changed])
+    for units, each in changed.items():
+        revive_timer(units)
+        if not each.job.catches_up:
+            timer_stamp.delete(units)
 
 
 def is_up_to_date(units: JobUnits, changes: FileChanges) -> bool:
@@ -184,8 +168,9 @@ def _copied_drop_in_path(units: JobUnits) -> str:
     return f"{units.manual}.d/{DROP_IN}"
 
 
-def remove(units: JobUnits, changes: FileChanges) -> None:
+def remove(units: JobUnits) -> None:
     """Stop the job on this node, and delete its units and its saved output. Raises Unfit."""
+    changes = plan_removal(units)
     names = [units.timer, units.marker, units.service, units.manual]
     if present := [name for name in names if path_of(name) in changes.deleted]:
         systemd.run("systemctl", "stop", "--", *present, timeout_s=None)

@@ -7,7 +7,6 @@
   without asking systemd.
 """
 
-import hashlib
 import os
 import re
 from collections.abc import Sequence
@@ -15,10 +14,9 @@ from datetime import UTC, datetime
 from glob import glob
 from typing import NamedTuple
 
-from polity_cli.core.consensus.names import composed
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.running.program import PATH
-from polity_cli.jobs.schedulers.names import UNIT_PREFIX, installed_names
+from polity_cli.jobs.definitions.environment import PATH
+from polity_cli.jobs.schedulers.names import UNIT_PREFIX, installed_names, name_of
 from polity_cli.jobs.schedulers.timers.env_files import EnvFile
 from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
 from polity_cli.system import systemd
@@ -41,15 +39,7 @@ class JobUnits(NamedTuple):
 
     @staticmethod
     def of(role: str) -> JobUnits:
-        """Return the units for a role.
-
-        Special characters become _, and a digest keeps such names unique. systemd's own escaping could make
-        the name too long.
-        """
-        role = composed(role)
-        plain = re.sub(r"^\W|[^\w.-]", "_", role, flags=re.ASCII)
-        digest = hashlib.sha256(role.encode(errors="replace")).hexdigest()[:12]
-        return JobUnits(role if plain == role else f"{plain}-{digest}")
+        return JobUnits(name_of(role))
 
     @staticmethod
     def all() -> list[JobUnits]:
@@ -77,10 +67,6 @@ class JobUnits(NamedTuple):
     @property
     def marker(self) -> str:
         return f"polity-job-marker@{self.name}.service"
-
-    @property
-    def journal_command(self) -> str:
-        return f"journalctl -t {UNIT_PREFIX}{self.name}"
 
     @property
     def output_folder(self) -> str:
@@ -196,6 +182,11 @@ ExecStart=true
 RemainAfterExit=yes
 RuntimeDirectory=polity-job/{self.name}
 """
+
+
+def has_values_in_unit(job: JobDefinition) -> bool:
+    """Return whether a stored job has its --env values in its units, where every user can read them."""
+    return bool(job.env) and not job.env_id
 
 
 def path_of(name: str) -> str:

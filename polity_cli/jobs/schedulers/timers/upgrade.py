@@ -12,7 +12,7 @@ from polity_cli.errors import PolityError, StillWorking, Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition, with_env_file
 from polity_cli.jobs.schedulers.timers import install
 from polity_cli.jobs.schedulers.timers.on_calendar import timer_zone
-from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, path_of
+from polity_cli.jobs.schedulers.timers.unit_files import JobUnits, has_values_in_unit, path_of
 from polity_cli.system import systemd
 from polity_cli.system.programs import own_program
 from polity_cli.system.unit_files import FileChanges, apply, args_of, command_line, read
@@ -69,7 +69,7 @@ def _apply(repair: Repair, units: JobUnits) -> None:
 
 def _move_env_values(units: JobUnits, job: JobDefinition) -> FileChanges:
     """Move the --env values that 0.11.0 and earlier have stored in the units to an env file."""
-    if not job.has_values_in_unit:
+    if not has_values_in_unit(job):
         return FileChanges({}, [])
     job = job._replace(env_id=1)
     private = units.env_file(job).files(job.env)
@@ -103,7 +103,7 @@ def _check_same_version(program: list[str]) -> None:
 def _removal_note_without_values(units: JobUnits) -> FileChanges:
     """Drop the --env values from the copy of a unit that an interrupted `polity job remove` has left."""
     job = units.removed_definition()
-    if job is None or not job.has_values_in_unit:
+    if job is None or not has_values_in_unit(job):
         return FileChanges({}, [])
     return FileChanges({units.removal_note: install.removal_note_of(job)}, [])
 

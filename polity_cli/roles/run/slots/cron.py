@@ -8,6 +8,7 @@ As in cron, a schedule that restricts both the day of the month and the day of t
 
 import os
 import re
+from collections.abc import Hashable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
@@ -19,7 +20,7 @@ from cronsim import CronSim, CronSimError
 from polity_cli.core.consensus.uses import RoleUse
 from polity_cli.errors import BadInput
 from polity_cli.roles.run.slots.time_zone import UTC_NAMES, ZONE_FILE, ZONE_FOLDER
-from polity_cli.system.clock import time
+from polity_cli.system.clock import DAY_S, time
 
 _MAX_ZONE_BYTES = 1 << 16
 """Zone files have a few kilobytes, but CRON_TZ can name any file."""
@@ -237,6 +238,15 @@ def zone_named(name: str) -> tzinfo | None:
         return _load_zone_file(path) if os.path.isdir(ZONE_FOLDER) else ZoneInfo(name)
     except ZoneInfoNotFoundError, OSError, ValueError:
         return None
+
+
+@lru_cache(maxsize=64)
+def offsets_of(zone_name: str, day: int) -> Hashable:
+    """Return a value that is equal for zones with the same times in the next year, such as CET and Berlin."""
+    zone = zone_named(zone_name)
+    if zone is None:
+        return zone_name
+    return tuple(datetime.fromtimestamp(each * DAY_S, zone).utcoffset() for each in range(day, day + 366))
 
 
 def _system_zone() -> tzinfo:

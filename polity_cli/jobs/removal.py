@@ -5,25 +5,17 @@ from math import inf
 
 from polity_cli.core.consensus.names import composed
 from polity_cli.errors import StillWorking
-from polity_cli.jobs.schedulers.running import runner_of, runs_in_unit
+from polity_cli.jobs.schedulers.scheduler import Scheduler
+from polity_cli.jobs.schedulers.timers.timer_scheduler import runs_in_unit
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units import job_lock
 from polity_cli.services.units.managed_service import ManagedService
 
 
-def check_not_running_in_unit(role: str) -> None:
-    """Raise StillWorking if one of the job's systemd units is running its command."""
-    units = JobUnits.of(role)
-    if runs_in_unit(units):
-        # After a run that has outlasted its interval, the timer would start the next one at once.
-        stop_command = f"systemctl stop {units.timer} {units.service} {units.manual}"
+def check_not_running(scheduler: Scheduler, role: str) -> None:
+    """Raise StillWorking if the job's command is running on this node."""
+    if stop_command := scheduler.stop_command(role):
         raise _running_error(f"the job {role} is running", stop_command)
-
-
-def check_not_running_from_cron(role: str) -> None:
-    """Raise StillWorking if the command of this job from the user's crontab is running on this node."""
-    if (pid := runner_of(role)) is not None:
-        raise _running_error(f"the job {role} is running", f"kill {pid}")
 
 
 def check_no_job_runs_with(service: ManagedService, role: str) -> None:

@@ -1,0 +1,69 @@
+"""Implements the hidden `polity job from-cron`, which a job's entry in a crontab runs."""
+
+import os
+
+import click
+
+from polity_cli.cli.common import terminal
+from polity_cli.cli.common.options import Command
+from polity_cli.cli.jobs.runner import JobRunner
+from polity_cli.errors import Unfit
+from polity_cli.jobs.definitions import environment
+from polity_cli.jobs.definitions.definition import JobDefinition
+from polity_cli.jobs.running import program
+from polity_cli.jobs.running.capture import Capture
+from polity_cli.jobs.schedulers.choice import CRONTAB, StoredJob
+from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.system.shell import shell_word
+
+
+@click.command("from-cron", cls=Command, hidden=True)
+@click.argument("name")
+@click.option("--report", help="Make this a manual run, and write its result to this file.")
+def from_cron(name: str, report: str | None) -> int:
+    """Run a job from its entry in a crontab. Entries survive upgrades, so the arguments must not change."""
+    file = JobFile(name)
+    job = file.definition()
+    if job is None:
+        raise Unfit(
+            f"the job {name} cannot start, because {file.path} is missing or damaged",
+            hint="run `polity job add` again, or delete the entry with `crontab -e`. If this machine was "
+            "renamed, give the directory in that path its new name",
+        )
+    if report is None:
+        file.note_start()
+    os.environ["PATH"] = environment.PATH
+    runner = JobRunner(StoredJob(CRONTAB, job), _command_of, report)
+    if report:
+        return runner.run_and_forward()
+    return _run_for_mail(runner, job) if runner.is_due else 0
+
+
+def _command_of(job: JobDefinition) -> tuple[str, ...]:
+    if not program.changes_user(job.user):  # cron has already prepared this user's environment
+        job = job._replace(has_cron_environment=False, has_cron_umask=False)
+    return program.with_errors_on_stdout(program.command_of(job))
+
+
+def _run_for_mail(runner: JobRunner, job: JobDefinition) -> int:
+    """Run the job so that cron mails polity's own reports, and the job's output only after a failure."""
+    capture = Capture([])
+    os.dup2(capture.input, 1)
+    try:
+        code = runner.run(capture)
+        if code and capture.last_output is not None:
+            _say_failure(job, code, capture.last_output)
+        return code
+    finally:
+        capture.flush()
+
+
+def _say_failure(job: JobDefinition, code: int, output: bytes) -> None:
+    text = f"polity: {job.role} exited with status {code}"
+    if job.is_private:
+        terminal.say(f"{text}; `polity job logs {shell_word(job.role)}` on this node shows its output")
+    elif output:
+        terminal.say(f"{text}; its last output was:")
+        terminal.write_stderr(output.decode(errors="backslashreplace").removesuffix("\n") + "\n")
+    else:
+        terminal.say(f"{text}, without any output")
