@@ -42,6 +42,7 @@ from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
 from tests.bench.idle_agent import measure_idle_agents
+from tests.bench.job_start import measure_job_start
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
 from tests.bench.load import measure_load
@@ -58,6 +59,7 @@ from tests.bench.status import measure_status
 from tests.bench.swap_time import measure_swap_time
 from tests.bench.takeover import measure_busy_machine, measure_packet_loss, measure_take_overs
 from tests.bench.ticks import moments, wait_for_moment
+from tests.bench.voters import linked_voters
 from tests.real.netns.outages import LEASE_S
 from tests.support.sessions import session_on
 
@@ -85,6 +87,7 @@ _BENCHMARKS = {
     "load": "throughput with 1 to 64 clients, compared with etcd",
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
+    "job-start": "the CPU time of a job's winner and loser, compared with the latest release",
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
     "simulated": "`polity elect --take-over` on 10, 100 and 1,000 simulated nodes",
@@ -157,6 +160,9 @@ def main() -> None:
         with three_voters() as (node, _):
             measure_elect_start(report, 25 if options.quick else 100, node)
             measure_commands(report, 25 if options.quick else 100, node)
+    elif options.what == "job-start":
+        with linked_voters() as cluster:
+            measure_job_start(report, 8 if options.quick else 40, *cluster.nodes[:2])
     elif options.what == "takeover":
         measure_take_overs(report, 2 if options.quick else 10, options.lease)
     elif options.what == "recipes":

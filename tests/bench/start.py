@@ -12,9 +12,9 @@ from polity_cli.core.consensus.messages import Read
 from polity_cli.core.wire import codec
 from tests.support.releases import LATEST, ROOT, export
 
-_NOISE = 1.03
+NOISE = 1.03
 """The ratio up to which a start counts as no slower than that of the latest release."""
-_COMMAND = "import polity_cli.__main__"
+COMMAND = "import polity_cli.__main__"
 _HOOK = "from polity_cli.hook import main; main()"
 
 
@@ -32,16 +32,16 @@ def measure_start(report, rounds, node):
         }
         cases = (
             ("polity-hook", _HOOK, (), {**os.environ, **query}),
-            ("polity elect", _COMMAND, ("elect", "start"), node.env),
-            ("polity run", _COMMAND, ("run", "start-run", "--", "true"), node.env),
+            ("polity elect", COMMAND, ("elect", "start"), node.env),
+            ("polity run", COMMAND, ("run", "start-run", "--", "true"), node.env),
         )
         for name, program, words, env in cases:
             times = [], []
             for _ in range(rounds + 2):
                 for source, taken in zip((ROOT, release), times, strict=True):
-                    taken.append(_processor_s(program, words, {**env, "PYTHONPATH": str(source)}))
+                    taken.append(processor_s(program, words, {**env, "PYTHONPATH": str(source)}))
             now, before = (taken[2:] for taken in times)  # the first rounds warm the caches
-            report.ratio(f"{name}: processor time, to {LATEST}", now, before, _NOISE)
+            report.ratio(f"{name}: processor time, to {LATEST}", now, before, NOISE)
 
 
 def measure_commands(report, rounds, node):
@@ -53,18 +53,18 @@ def measure_commands(report, rounds, node):
             times = {ROOT: [], release: []}
             for _ in range(rounds + 2):
                 for source, taken in times.items():
-                    taken.append(_processor_s(_COMMAND, words, {**node.env, "PYTHONPATH": str(source)}))
+                    taken.append(processor_s(COMMAND, words, {**node.env, "PYTHONPATH": str(source)}))
             now, before = (taken[2:] for taken in times.values())  # the first rounds warm the caches
-            report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, _NOISE)
+            report.ratio(f"polity {words[0]}: processor time, to {LATEST}", now, before, NOISE)
 
 
-def _processor_s(program, words, env):
+def processor_s(program, words, env, has_answer=True):
     command = [sys.executable, "-P", "-c", program, *words]
     payload = codec.encode(Read(bytes(8), b"", 0, ""))
     before = resource.getrusage(resource.RUSAGE_CHILDREN)
     done = subprocess.run(command, env=env, input=payload, capture_output=True, check=True)
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
-    assert done.stdout or "run" in words, "there was no answer"
+    assert done.stdout or "run" in words or not has_answer, "there was no answer"
     return after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
 
 
@@ -73,7 +73,7 @@ def measure_elect_start(report, rounds, node):
     baseline = "import click, msgpack, sqlite3, tomllib, logging"
     with TemporaryDirectory() as release:
         assert export(LATEST, release), f"this checkout lacks the commit {LATEST}"
-        times = {(baseline, ROOT): [], (_COMMAND, ROOT): [], (_COMMAND, release): []}
+        times = {(baseline, ROOT): [], (COMMAND, ROOT): [], (COMMAND, release): []}
         for _ in range(rounds):
             for (program, source), taken in times.items():
                 command = [sys.executable, "-P", "-c", program, "elect", "start"]
@@ -82,10 +82,10 @@ def measure_elect_start(report, rounds, node):
                     command, env={**node.env, "PYTHONPATH": str(source)}, capture_output=True, check=True
                 )
                 taken.append(time.perf_counter() - began)
-        modules, earlier_modules = (_count_modules(_COMMAND, source, node) for source in (ROOT, release))
+        modules, earlier_modules = (_count_modules(COMMAND, source, node) for source in (ROOT, release))
     imports, now, before = times.values()
     report.ratio("polity elect: time, to importing its libraries", now, imports, 1.8)
-    report.ratio(f"polity elect: time, to {LATEST}", now, before, _NOISE)
+    report.ratio(f"polity elect: time, to {LATEST}", now, before, NOISE)
     report.at_most(
         "polity elect: modules loaded", modules, earlier_modules, "", f"{LATEST}: {earlier_modules}"
     )
