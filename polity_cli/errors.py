@@ -42,6 +42,8 @@ The errors marked "decided" are definite answers. A time-out never raises a deci
 NoQuorum or OutcomeUnknown.
 """
 
+from typing import override
+
 __all__ = [
     "BadConfiguration",
     "BadInput",
@@ -93,6 +95,7 @@ class PolityError(Exception):
         super().__init__(message)
         self.hint = hint
 
+    @override
     def __reduce__(self) -> tuple[object, ...]:
         """Make errors picklable. By default pickle would call `__init__` without its keyword arguments."""
         return type(self).__new__, (type(self),), {**vars(self), "args": self.args}

@@ -1,5 +1,7 @@
 """Defines messages and hints whose wording depends on who shows them: a command, or the library."""
 
+from typing import override
+
 LOCATION_VARIABLES = {
     "rpc_addr": "SERF_RPC_ADDR",
     "rpc_auth_file": "POLITY_RPC_AUTH_FILE",
@@ -28,6 +30,7 @@ class Hint(str):
         self.without_option = without_option or text
         return self
 
+    @override
     def __add__(self, other: str) -> Hint:
         end = other if isinstance(other, Hint) else Hint(other)
         return Hint(

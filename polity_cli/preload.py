@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from types import CodeType
+from typing import override
 
 _PREFIX = "polity_cli."
 _INSTALLED_IN = os.path.dirname(os.path.dirname(__file__))
@@ -22,6 +23,7 @@ class _LoadedCode(SourceFileLoader):
         super().__init__(name, path)
         self.code = super().get_code(name)
 
+    @override
     def get_code(self, fullname: str) -> CodeType | None:
         return self.code
 

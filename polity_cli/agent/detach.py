@@ -16,7 +16,7 @@ import socket
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.agent.launch import AgentLaunch
 from polity_cli.agent.log_file import keep_refreshing_log, open_log, refresh_log
@@ -80,10 +80,12 @@ class DetachedLaunch(AgentLaunch):
             self._report(json.dumps([str(known), known.hint, known.exit_code]).encode())
             process_exit.exit(known.exit_code)
 
+    @override
     def show_presence(self, settings: Settings, is_stopping: Callable[[], bool]) -> None:
         logger.info("started in the background as process %d", os.getpid())
         serve_presence(self._presence, self.log, is_stopping)
 
+    @override
     def on_started(self) -> None:
         self._report(_STARTED)
 

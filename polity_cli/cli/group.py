@@ -1,6 +1,7 @@
 """Defines the top-level `polity` command, its help page, and the lazy loading of subcommands."""
 
 from importlib import import_module
+from typing import override
 lazy from difflib import get_close_matches
 
 import click
@@ -57,6 +58,7 @@ def _load(name: str) -> click.Command:
 class GuessingGroup(click.Group):
     """A group that loads its commands on demand."""
 
+    @override
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -71,12 +73,15 @@ class GuessingGroup(click.Group):
 class LazyGroup(GuessingGroup):
     """Imports only the command that runs. Importing all commands would double the time of `polity elect`."""
 
+    @override
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(COMMANDS)
 
+    @override
     def get_command(self, ctx: click.Context, name: str) -> click.Command | None:
         return _load(name) if name in COMMANDS else None
 
+    @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands by section, and before the options."""
         width = max(map(len, COMMANDS))
@@ -87,12 +92,14 @@ class LazyGroup(GuessingGroup):
                 )
         click.Command.format_options(self, ctx, formatter)
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not args and not ctx.resilient_parsing:  # click would raise the help as an error's message
             click.echo(ctx.get_help(), err=True)
             ctx.exit(BadInput.exit_code)
         return super().parse_args(ctx, args if ctx.resilient_parsing else guesses.interpret(ctx, args))
 
+    @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         formatter.write_paragraph()
         formatter.write_text("`polity COMMAND --help` explains a command. The manual starts at")

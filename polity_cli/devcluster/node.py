@@ -11,6 +11,7 @@ import signal
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from typing import override
 
 from polity_cli.devcluster.children import Children, alive, signal_group, stop_group
 from polity_cli.devcluster.settings import Settings
@@ -68,6 +69,7 @@ class DevNode:
         self._config.touch(mode=0o600)  # it contains the RPC token
         self._config.write_text(json.dumps(config, indent=2) + "\n")
 
+    @override
     def __repr__(self) -> str:
         return f"<DevNode {self.name} {self.bind_addr} {'running' if self.running else 'not running'}>"
 

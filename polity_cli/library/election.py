@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Generator
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, override
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome
@@ -36,6 +36,7 @@ class Election(Future[Tenure]):
     def __await__(self) -> Generator[Any, None, Tenure]:
         return asyncio.wrap_future(self).__await__()
 
+    @override
     def result(self, timeout: float | None = None) -> Tenure:
         """Wait for up to `timeout` seconds or indefinitely, and return the tenure that was decided."""
         try:
@@ -44,6 +45,7 @@ class Election(Future[Tenure]):
             if self.done():
                 await_threads_before_fork()
 
+    @override
     def cancel(self) -> bool:
         """Abort the operation if it still runs. Returns False, because votes cannot be taken back.
 

@@ -18,7 +18,7 @@ from copy import copy
 from functools import partial
 from math import inf
 from types import TracebackType
-from typing import Self
+from typing import Self, override
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session, SessionOptions
@@ -74,6 +74,7 @@ _wait_lists: weakref.WeakValueDictionary[Hashable, WaitList[Hold]] = weakref.Wea
 class _ReasonFrontend(Frontend):
     """The frontend of a hold that may give up, and then raises an error with the holder's reason."""
 
+    @override
     def session(
         self, client: Client, timeout_s: float, options: SessionOptions
     ) -> AbstractContextManager[Session]:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import cache, partial
 from itertools import takewhile
-from typing import Any, cast
+from typing import Any, cast, override
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import connect_to_serf
@@ -113,6 +113,7 @@ class _Voting:
 class _Rewording(logging.LoggerAdapter[logging.Logger]):
     """Selects the library's wording for the hints that the voter logs."""
 
+    @override
     def log(self, level: int, msg: object, *args: object, **options: Any) -> None:
         self.logger.log(
             level, msg, *(library_text(arg) if isinstance(arg, str) else arg for arg in args), **options

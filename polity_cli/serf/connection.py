@@ -37,6 +37,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
+from typing import override
 
 from polity_cli.errors import (
     BadInput,
@@ -133,6 +134,7 @@ class Call(Receiver):
         self.error = ""
         self.body: object = None
 
+    @override
     def take_header(self, error: str) -> bool:
         self.error = error
         if error:
@@ -142,6 +144,7 @@ class Call(Receiver):
         self.answered = not has_body
         return has_body
 
+    @override
     def take_body(self, body: object) -> None:
         self.body = body
         self.answered = True

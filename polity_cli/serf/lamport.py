@@ -4,6 +4,8 @@ Lamport times order the events that one agent has seen. They decrease when an ag
 place events in a window, but must never decide who holds a role; ballots and terms decide that.
 """
 
+from typing import override
+
 
 class LamportWindow:
     """A closed interval of Lamport times. Not thread-safe.
@@ -43,5 +45,6 @@ class LamportWindow:
     def __contains__(self, time: int) -> bool:
         return self.first is not None and not self.before(time) and not self.after(time)
 
+    @override
     def __repr__(self) -> str:
         return f"LamportWindow({'' if self.first is None else f'{self.first}, {self.last}'})"

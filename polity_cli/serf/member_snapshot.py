@@ -4,6 +4,7 @@ import re
 import threading
 from collections.abc import Callable, Collection
 from math import inf
+from typing import override
 
 from polity_cli.serf.client import SerfClient
 from polity_cli.serf.types import Member, member_records, parse_member
@@ -58,6 +59,7 @@ class SnapshotClient(SerfClient):
 
     snapshot = MemberSnapshot()
 
+    @override
     def members(self) -> tuple[Member, ...]:
         return self.snapshot.read(lambda: self._connection("members").call("members", None, member_records))
 

@@ -3,7 +3,7 @@
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Self
+from typing import Self, override
 
 from polity_cli.errors import SerfError, SerfProtocolError, SerfUnreachable
 from polity_cli.serf.connection import Connection, Receiver, parse_nothing, refusal
@@ -115,12 +115,14 @@ class Stream[T](Receiver):
         """Return whether `next` would return or raise without reading from the connection."""
         return bool(self._records or self._dropped or self._closed or self.failure)
 
+    @override
     def take_header(self, error: str) -> bool:
         first, self.answered = not self.answered, True
         if error:
             self._fail(refusal(error))
         return not first and not error
 
+    @override
     def take_body(self, body: object) -> None:
         if self._closed or self.failure:
             return

@@ -5,7 +5,7 @@ command omits therefore must not change, unless --replace says that the command 
 """
 
 from collections.abc import Container, Iterator, Mapping
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.config.settings import load
 from polity_cli.errors import BadInput, PolityError
@@ -36,6 +36,7 @@ class StoredOption(NamedTuple):
     def of(name: str, *values: str, effect: object) -> StoredOption:
         return StoredOption(name, shell_line(values), effect)
 
+    @override
     def __str__(self) -> str:
         if not self.shown:
             return self.name

@@ -1,7 +1,7 @@
 """Parses and resolves the node addresses that users enter."""
 
 import socket
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.errors import BadInput
 from polity_cli.serf.config import GOSSIP_PORT
@@ -12,6 +12,7 @@ class GossipAddress(NamedTuple):
     host: str
     port: int = GOSSIP_PORT
 
+    @override
     def __str__(self) -> str:
         return format_address(self.host, self.port)
 

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Interface, IPv6Interface, ip_address, ip_interface
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence number, port
 _ADDRESS = struct.Struct("=BBBBI")  # family, prefix length, flags, scope, interface
@@ -84,6 +84,7 @@ class OwnAddress(NamedTuple):
     is_temporary: bool = False
     may_float: bool = False
 
+    @override
     def __str__(self) -> str:
         return f"{self.host} ({self.interface})"
 

@@ -6,7 +6,7 @@ import re
 import sys
 import threading
 from contextlib import suppress
-from typing import TextIO
+from typing import TextIO, override
 
 logger = logging.getLogger("polity")
 
@@ -76,6 +76,7 @@ def _log_crash(crash: threading.ExceptHookArgs) -> None:
 
 
 class _StderrHandler(logging.StreamHandler[TextIO]):
+    @override
     def handleError(self, record: logging.LogRecord) -> None:
         # After a full disk or a closed pipe, the default would queue a traceback for each lost line.
         if not isinstance(sys.exception(), OSError):
@@ -85,9 +86,11 @@ class _StderrHandler(logging.StreamHandler[TextIO]):
 class LineFormatter(logging.Formatter):
     """Escapes control characters and indents tracebacks, so that another node's text cannot forge a line."""
 
+    @override
     def formatMessage(self, record: logging.LogRecord) -> str:
         return _escape(super().formatMessage(record))
 
+    @override
     def format(self, record: logging.LogRecord) -> str:
         return "\n  ".join(map(_escape, super().format(record).split("\n")))
 
@@ -99,6 +102,7 @@ def _escape(text: str) -> str:
 class JournalFormatter(LineFormatter):
     """Starts each line with the prefix that systemd strips and stores as the priority (sd-daemon(3))."""
 
+    @override
     def format(self, record: logging.LogRecord) -> str:
         prefix = f"<{SYSLOG_PRIORITIES[record.levelno]}>"
         return "\n".join(prefix + line for line in super().format(record).split("\n"))

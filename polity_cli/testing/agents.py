@@ -1,6 +1,7 @@
 """Runs a test cluster of real Serf agents and polity agents on the loopback interface."""
 
 import os
+from typing import override
 from unittest.mock import patch
 
 from polity_cli.api import Polity
@@ -19,16 +20,19 @@ class AgentCluster(Cluster):
 
     agents: DevCluster
 
+    @override
     def lose_quorum(self) -> None:
         for node in self.agents.nodes[1:]:
             node.kill_voter()
 
+    @override
     def restore_quorum(self) -> None:
         down = {node: self._start_count(node.name) for node in self.agents.nodes if node.voter_pid is None}
         for node in down:
             node.start_voter()
         self.wait_for(lambda: all(self._start_count(node.name) > before for node, before in down.items()), 60)
 
+    @override
     def _start(self) -> None:
         self.agents = self._cleanup.enter_context(DevCluster(len(self.nodes), voters="agent"))
         self.wait_for(lambda: all(map(self._start_count, self.nodes)), 60)
@@ -36,6 +40,7 @@ class AgentCluster(Cluster):
             raise FoundingRefused(bootstrap.stderr.strip())
         self._cleanup.enter_context(patch.dict(os.environ, self.agents["n1"].env, clear=True))
 
+    @override
     def _connect(self, node: str) -> Polity:
         return Polity(rpc_addr=self.agents[node].rpc_addr, state_dir=self.agents[node].state_dir)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from math import inf
-from typing import Any, Self, cast
+from typing import Any, Self, cast, override
 
 from polity_cli.core.client.explain import error_of, paused, slot_taken
 from polity_cli.core.client.session import Session
@@ -241,6 +241,7 @@ class FakeHold(Hold):
         return self
 
     @library_errors()
+    @override
     def _acquire(self) -> Self:
         try:
             held = self._fake.acquire()

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, cast
+from typing import Any, cast, override
 from unittest.mock import patch
 
 from polity_cli.api import Polity, _instances
@@ -45,9 +45,11 @@ class FakeCluster(Cluster):
         self._voters = FakeVoters(self.nodes)
         self._blocks = Blocks(self._voters)
 
+    @override
     def lose_quorum(self) -> None:
         self._set_quorum(False)
 
+    @override
     def restore_quorum(self) -> None:
         self._set_quorum(True)
 
@@ -56,12 +58,14 @@ class FakeCluster(Cluster):
             self._voters.has_quorum = has_quorum
             self._voters.notify()
 
+    @override
     def _start(self) -> None:
         self._cleanup.enter_context(patch.object(Polity, "_open_backend", self._backend_factory("n1")))
         for polity in list(_instances.values()):
             if id(polity) not in connected and not polity._closed.is_set():
                 self._cleanup.enter_context(_redirected(polity, FakeBackend(self._blocks, "n1")))
 
+    @override
     def _connect(self, node: str) -> Polity:
         class FakePolity(Polity):
             _open_backend = self._backend_factory(node)
@@ -97,13 +101,16 @@ class FakeBackend(Backend):
         )
         self._blocks, self._node = blocks, node
 
+    @override
     def hold(self, spec: RunSpec, closed: Stop, **options: Any) -> Hold:
         session = ObservingSession(self._blocks, self._node, Stop(), SessionOptions(needs_reasons=True))
         return FakeHold(spec, self.client, closed, **options).connect(self._blocks, session)
 
+    @override
     def vote(self, *arguments: object, **options: object) -> None:
         return None
 
+    @override
     def forget(self, session: Session, role: str, *, deadline: Deadline, retry: bool, reason: str) -> Outcome:
         outcome = session.forget(role, deadline=deadline, retry=retry, reason=reason)
         if outcome.tenure is not None and outcome.tenure.is_forgotten:
@@ -111,6 +118,7 @@ class FakeBackend(Backend):
             uses.retire(session, role, deadline)
         return outcome
 
+    @override
     def status(self) -> Work:
         blocks, seats = self._blocks, dict[str, list[SeatFacts]]()
         with blocks.voters.lock, self.client.session() as session:

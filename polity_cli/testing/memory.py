@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any, cast, override
 
 from polity_cli.core.client.addresses import Contact
 from polity_cli.core.client.broadcast import SystemRandomness
@@ -118,56 +118,71 @@ class FakeSession(Session):
         self.ledger_reader = LedgerReader(cast(Any, ledger))
 
     @property
+    @override
     def has_agent(self) -> bool:
         return True
 
     @property
+    @override
     def answer_s(self) -> float:
         return 0.0
 
     @property
+    @override
     def rolled_back(self) -> tuple[str, ...]:
         return ()
 
     @property
+    @override
     def last_members(self) -> tuple[Node, ...]:
         return self._memory.members
 
+    @override
     def members(self) -> tuple[Node, ...]:
         return self._memory.members
 
+    @override
     def status_of(self, nodes: Collection[str]) -> dict[str, str]:
         return {node.name: node.status for node in self.members() if node.name in nodes}
 
+    @override
     def name_of(self, role: str, **options: object) -> str:
         return composed(role)
 
+    @override
     def contacts(self) -> dict[str, Contact]:
         nodes = enumerate(self.members(), 1)
         return {node.name: Contact(f"192.0.2.{number}", {"polity": "voter"}) for number, node in nodes}
 
+    @override
     def voter_list(self, *, deadline: Deadline | None = None) -> VoterList:
         return self._memory.voter_list
 
+    @override
     def failover_of(self, role: str) -> None:
         return None
 
+    @override
     def has_local_vacancy(self, name: str, deadline: Deadline) -> bool:
         return False
 
+    @override
     def meant_instead(self, role: str, outcome: Outcome, deadline: Deadline) -> None:
         return None
 
+    @override
     def who_is_meant(
         self, role: str, *, deadline: Deadline | None = None, retry: bool = False
     ) -> tuple[str, Outcome]:
         return composed(role), self.who(role, deadline=deadline, retry=retry)
 
+    @override
     def query(
         self, name: str, *, deadline: Deadline | None = None, retry: bool = False, quorum_func: object = None
     ) -> Outcome:
         return self.who(name, deadline=deadline, retry=retry)
 
+    @override
     def tenure_of(self, name: str, *, deadline: Deadline | None = None, retry: bool = False) -> Tenure:
         outcome = self.who(name, deadline=deadline, retry=retry)
         if error := error_of((Purpose.QUERY, name), outcome, self.voter_list()):
@@ -175,6 +190,7 @@ class FakeSession(Session):
         assert outcome.tenure is not None
         return outcome.tenure
 
+    @override
     def holders(
         self, roles: Collection[str] | None = None, *, deadline: Deadline | None = None, retry: bool = False
     ) -> dict[str, Tenure]:
@@ -183,6 +199,7 @@ class FakeSession(Session):
             names = self._memory.tenures if roles is None else map(composed, roles)
             return {name: self.tenure_of(name) for name in sorted(names, key=str.encode)}
 
+    @override
     def tenures(self, role: str, *, limit: int = TENURES, **options: object) -> list[HistoryEntry]:
         with self._memory.lock:
             self.tenure_of(role)
@@ -191,6 +208,7 @@ class FakeSession(Session):
     def _register(self, name: str) -> Register:
         return Register(confirmed=self._memory.tenures.get(name, VACANT))
 
+    @override
     def _run(
         self,
         order: Order,

@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from itertools import count
 from math import ceil
 from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any, cast, override
 
 from polity_cli.core.client.broadcast import SystemRandomness
 from polity_cli.core.client.leases import Leases
@@ -46,9 +46,11 @@ class ObservingSession(FakeSession):
         self.records = cast(Any, SimpleNamespace(adopt=_ignore, follow=_ignore))
         self.connections = cast(Any, SimpleNamespace(network=SimpleNamespace()))
 
+    @override
     def has_own_voter(self, deadline: Deadline) -> bool:
         return False
 
+    @override
     def ask_agents(
         self, nodes: Collection[str], topic: str, body: Body, deadline: Deadline
     ) -> Iterator[tuple[str, Body]]:
@@ -79,6 +81,7 @@ class _FakeLeases(Leases):
         self._session = session
         self._blocks = blocks
 
+    @override
     def latest(self, role: str, *, deadline: Deadline) -> list[m.Lease]:
         """Return the lease of the oldest running block, or else one that never proves a holder dead."""
         log = self._session.tenures(role)
@@ -91,6 +94,7 @@ class _FakeLeases(Leases):
         last_term = max((entry.term for entry in log if kind_of_claim(entry.claim).expires), default=0)
         return [_lease(None, last_term, 0)]
 
+    @override
     def renew(self, role: str, term: int, lasts_s: int, *, deadline: Deadline) -> None:
         """Store the lease of an election, which is the only kind that expires in the fake."""
         voters = self._blocks.voters
@@ -98,6 +102,7 @@ class _FakeLeases(Leases):
             if term >= self.latest(role, deadline=deadline)[0].term:
                 voters.election_leases[role] = m.Leased(self._session.node, term), Deadline(lasts_s)
 
+    @override
     def running(self, deadline: Deadline) -> list[tuple[m.RunningLease, ...]]:
         leases = _running_leases(self._blocks)
         for role in self._session.holders():
@@ -105,12 +110,15 @@ class _FakeLeases(Leases):
                 leases.append(m.RunningLease(place.name(role), place.node, place.ticket, 1000 * _LEASE_S))
         return [tuple(leases)]
 
+    @override
     def ended(self, role: str, node: str, *, deadline: Deadline) -> int:
         return 0  # A block that has ended has no lease left to ask about.
 
+    @override
     def latest_of_place(self, role: str, place: Place, *, deadline: Deadline) -> list[m.Lease]:
         return [_lease(place.node, place.ticket, next(_place_times_s))]
 
+    @override
     def renew_place(self, role: str, place: Place | UnfitNote, lasts_s: int, *, deadline: Deadline) -> None:
         pass
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import wraps
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 import click
 
@@ -94,6 +94,7 @@ class Command(click.Command):
         self.meanings = EXIT_CODES | (meanings or {})
         self._explain_extra_arguments = explain_extra_arguments
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if self._explain_extra_arguments is None or ctx.resilient_parsing:
             return super().parse_args(ctx, args)
@@ -107,6 +108,7 @@ class Command(click.Command):
             raise error
         return []
 
+    @override
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         with formatter.section("Exit codes"):
             formatter.write_dl([(f"{code:<3}", self.meanings[code]) for code in self.exits])
@@ -123,6 +125,7 @@ class CommandGroup(Command, click.Group):
 class Seconds(click.types.FloatParamType):
     """A duration: a number of seconds, or a text such as `30s`, `5m` or `2h`."""
 
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
             return super().convert(seconds(value), param, ctx)
@@ -141,6 +144,7 @@ class SecondsRange(Seconds, click.FloatRange):
 class Percent(click.FloatRange):
     """A percentage, with or without the percent sign."""
 
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         number: Any = value.rstrip(" %") if isinstance(value, str) else value
         return super().convert(number, param, ctx)

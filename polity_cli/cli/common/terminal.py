@@ -13,6 +13,7 @@ import sys
 import threading
 from collections.abc import Sequence
 from math import inf
+from typing import override
 
 from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.stderr import StderrWriter
@@ -91,6 +92,7 @@ def log_to_terminal(prefix: str = "polity: ") -> None:
 
 
 class _SayHandler(logging.Handler):
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         for line in self.format(record).split("\n"):
             say(line)

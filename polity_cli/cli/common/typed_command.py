@@ -1,7 +1,7 @@
 """Rebuilds the command that the user has typed, so that a hint can offer it with more options."""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 import click
 from click.core import ParameterSource
@@ -15,6 +15,7 @@ class TypedOption(NamedTuple):
     name: str
     value: str | None = None
 
+    @override
     def __str__(self) -> str:
         if self.value is None:
             return self.name

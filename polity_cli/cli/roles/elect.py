@@ -1,6 +1,6 @@
 """Implements `polity elect`, which runs a leader election with this node as the candidate."""
 
-from typing import Any
+from typing import Any, override
 
 import click
 
@@ -62,6 +62,7 @@ def _explain_extra_arguments(role: str, *command: str) -> BadInput:
 class _LeaseRange(SecondsRange):
     """Explains the upper limit, which people meet with a daily or weekly schedule."""
 
+    @override
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if Seconds().convert(value, param, ctx) > DAY_S:
             raise BadInput(
@@ -75,6 +76,7 @@ class _LeaseRange(SecondsRange):
 class _ElectCommand(Command):
     """Answers --wait-for itself. click would suggest --wait, which waits only for a quorum."""
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             return super().parse_args(ctx, args)

@@ -4,6 +4,7 @@ import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import override
 
 from polity_cli.cli.common import terminal
 from polity_cli.cli.common.interruption import Interrupted, Interruption
@@ -35,10 +36,12 @@ class TerminalFrontend(Frontend):
         self._reads_start_times = not (spec.wait or self._is_quiet)
 
     @property
+    @override
     def was_signalled(self) -> bool:
         return self._current_interruption.has_heard
 
     @contextmanager
+    @override
     def session(self, client: Client, timeout_s: float, options: SessionOptions) -> Iterator[Session]:
         options = options._replace(reads_start_times=self._reads_start_times)
         progress = self._progress
@@ -60,6 +63,7 @@ class TerminalFrontend(Frontend):
             status_line.stop()
 
     @contextmanager
+    @override
     def releasing_role(self, held: HeldRole) -> Iterator[Stop]:
         slow_message = (
             f"still releasing {held.spec.role}; press Ctrl-C to let polity on {held.node} release it later"
@@ -78,9 +82,11 @@ class TerminalFrontend(Frontend):
             interruption.defer_signals()  # stops its timer
             status_line.stop()
 
+    @override
     def show_progress(self, text: str) -> None:
         self._progress.note(text)
 
+    @override
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         status_line.text = ""  # the report explains the wait
         if is_urgent or not self._is_quiet:

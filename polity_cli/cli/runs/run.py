@@ -3,6 +3,7 @@
 import signal
 from collections.abc import Container, Iterable
 from math import inf
+from typing import override
 
 import click
 from click.core import ParameterSource
@@ -66,6 +67,7 @@ HEADINGS = {
 class RunCommand(Command):
     """A command that passes the arguments of CMD through unchanged, including its options and any `--`."""
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         return super().parse_args(ctx, _insert_separator(args, self.get_params(ctx)))
 
@@ -73,6 +75,7 @@ class RunCommand(Command):
 class LockCommand(RunCommand):
     """`polity run`, which groups its options, and answers those of other lock tools with its equivalent."""
 
+    @override
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         options = {name: option for option in self.get_params(ctx) for name in option.opts}
         for heading, names in HEADINGS.items():
@@ -80,6 +83,7 @@ class LockCommand(RunCommand):
             with formatter.section(heading):
                 formatter.write_dl([row for row in rows if row is not None])
 
+    @override
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             return super().parse_args(ctx, list(args))  # click consumes the list

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.client import addresses, queries
 from polity_cli.core.client.broadcast import Broadcaster
@@ -98,18 +98,23 @@ class _SessionAddressing(Addressing):
         self._records = records
         self._rollbacks = rollbacks
 
+    @override
     def choose_nodes(self, members: Collection[Node]) -> set[str]:
         return self._records.choose_nodes(members)
 
+    @override
     def query_filter(self, members: Collection[Node]) -> set[str]:
         return self._records.query_filter(members)
 
+    @override
     def known_voters(self) -> set[str]:
         return self._records.known_voters()
 
+    @override
     def is_quorum(self, nodes: Collection[str]) -> bool | None:
         return self._records.is_quorum(nodes)
 
+    @override
     def serial_entries(self) -> list[bytes]:
         entries = self._rollbacks.serial_entries()
         return [NO_CHECK, *entries] if self._options.suppresses_hook_checks else entries

@@ -3,7 +3,7 @@
 A webhook URL is a secret, so error messages never quote one.
 """
 
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 lazy from urllib.parse import urlsplit
 
 from polity_cli.core.config.duration import duration_setting
@@ -30,6 +30,7 @@ class NotifySettings(NamedTuple):
     """Longer than a server takes to reboot, or a person to set up the next node."""
     timeout_s: float = 10.0
 
+    @override
     def __repr__(self) -> str:
         return "NotifySettings(...)"
 

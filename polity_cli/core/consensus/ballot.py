@@ -6,7 +6,7 @@ ballot therefore has one proposer, and one value in each register. (Lamport, Fas
 two kinds.)
 """
 
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 CLASSIC = 0
 FAST = 1
@@ -49,6 +49,7 @@ class Ballot(NamedTuple):
         """The classic ballot of the same round and proposer."""
         return Ballot(self.round, self.proposer, CLASSIC)
 
+    @override
     def __str__(self) -> str:
         proposer = f".{self.proposer.hex()[:6]}" if self.proposer else ""
         return f"{self.round}{proposer}{'/fast' if self.is_fast else ''}"

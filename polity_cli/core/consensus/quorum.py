@@ -6,7 +6,7 @@ inequality is refused. The choice of f ensures the second.
 """
 
 import math
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.errors import BadInput
 
@@ -23,6 +23,7 @@ class QuorumRule(NamedTuple):
         """Return the quorum for `population` voters: more than the share, and at least `min_votes`."""
         return max(self.min_votes, min(population, population * self.millionths // _MILLION + 1))
 
+    @override
     def __str__(self) -> str:
         percent = f"{self.millionths / 10_000:g}"
         return f"more than {percent} %, at least {self.min_votes}"

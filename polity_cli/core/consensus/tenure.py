@@ -10,7 +10,7 @@ Forgetting a role also skips a term, as if the role had been filled and emptied.
 """
 
 from enum import Enum, auto
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.names import invisible_in
@@ -245,6 +245,7 @@ class Tenure(NamedTuple):
         """Return whether this slot or a later one was already used. This is False for NO_SLOT."""
         return slot != NO_SLOT and not is_after(slot, self.slot)
 
+    @override
     def __str__(self) -> str:
         return f"term {self.term} vacant" if self.holder is None else f"term {self.term} {self.holder}"
 

@@ -10,7 +10,7 @@ from a copy of its disk on another node.
 """
 
 from collections.abc import Collection
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.consensus.quorum import QuorumRule, classic_quorum, fast_quorum
 
@@ -59,6 +59,7 @@ class VoterSet(NamedTuple):
                 return listed.node
         return None
 
+    @override
     def count(self, ids: Collection[bytes]) -> int:
         return sum([e.voter in ids for e in self.voters])
 

@@ -6,6 +6,7 @@ by its lease instead of Serf, but only if the role is recorded as an election. O
 """
 
 from contextlib import suppress
+from typing import override
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import uses as records
@@ -42,6 +43,7 @@ class LeasedElection(TakeOver):
         self._role = role
         self._use = RoleUse(Kind.ELECTION, seats, lease_s=lease_s)
 
+    @override
     def may_replace(self, seat: str, tenure: Tenure) -> bool:
         """Return False if the local ledger shows the holder's lease, which saves most losers a query."""
         if not leases.seems_leased(self.session, seat, tenure):
@@ -49,6 +51,7 @@ class LeasedElection(TakeOver):
         self.living.add(str(tenure.holder))
         return False
 
+    @override
     def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
         """Like `TakeOver.replace`, but for a holder that has stopped asking."""
         old = lost.tenure
@@ -110,6 +113,7 @@ class LeasedElection(TakeOver):
         spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)
         return min(delay_s, spare_s / 2)
 
+    @override
     def may_act(self, seat: str, won: Outcome, deadline: Deadline) -> bool:
         assert won.tenure is not None
         if won.verdict is Verdict.HELD:  # a new winner has just passed `only_if`
@@ -138,6 +142,7 @@ class LeasedElection(TakeOver):
                 f"longer one, release it and run `polity forget {shell_word(role)}`"
             )
 
+    @override
     def out_of_time(self, old: Tenure) -> NoQuorum:
         return NoQuorum(
             f"the time ran out before this node could take over from {old.holder}",

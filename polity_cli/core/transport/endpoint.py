@@ -3,7 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.serf.client import SerfClient
 
@@ -16,6 +16,7 @@ class Endpoint(NamedTuple):
     fingerprint: str
     host: str = ""
 
+    @override
     def __str__(self) -> str:
         text = f"{self.port}:{self.token}:{self.fingerprint}"
         return f"{text}:{self.host}" if self.host else text

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from math import inf
+from typing import override
 
 from polity_cli.core.consensus.messages import Announce
 from polity_cli.core.consensus.places import KEY_LENGTH, Place, key_of
@@ -139,9 +140,11 @@ class AnnouncementSubscription(Subscription):
     been missed.
     """
 
+    @override
     def request(self, role: str) -> bytes:
         return SUBSCRIBE + _ALL_ROLES
 
+    @override
     def hear(self, role: str, notification: bytes) -> None:
         if notification == _NOTIFICATION_PREFIX:
             super().hear(role, notification)

@@ -2,6 +2,7 @@
 
 import select
 from collections.abc import Callable, Collection
+from typing import override
 
 from polity_cli.core.consensus.messages import Query
 from polity_cli.core.transport.port import Node, Received
@@ -39,6 +40,7 @@ class SerfFallback(SerfNetwork):
         """Discard the cached members, and assume that `voters` are alive until Serf is queried again."""
         self._nodes = tuple(Node(name, MemberStatus.ALIVE, votes=True) for name in voters)
 
+    @override
     def ask(self, message: Query, *, again: bool, only: Collection[str] = ()) -> None:
         if again or not (self._has_failed and self._is_optional()):
             try:
@@ -47,6 +49,7 @@ class SerfFallback(SerfNetwork):
             except SerfError as error:
                 self._ignore_or_raise(error)
 
+    @override
     def listen(self, timeout_s: float) -> Received | None:
         try:
             return super().listen(timeout_s)
@@ -54,6 +57,7 @@ class SerfFallback(SerfNetwork):
             self._ignore_or_raise(error)
             return None
 
+    @override
     def members(self) -> tuple[Node, ...]:
         if not self._has_failed:
             try:

@@ -13,7 +13,7 @@ import struct
 import threading
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Any
+from typing import Any, override
 from weakref import WeakSet
 
 from polity_cli.errors import LedgerError
@@ -62,6 +62,7 @@ class LedgerConnection(sqlite3.Connection):
             super().__init__(path, timeout=timeout_s, isolation_level=None, check_same_thread=False)
             _forks.connections.add(self)
 
+    @override
     def execute(self, sql: str, values: Any = (), /) -> Rows:  # type: ignore[override]
         self._acquire()
         try:
@@ -69,6 +70,7 @@ class LedgerConnection(sqlite3.Connection):
         finally:
             self._release_if_idle()
 
+    @override
     def executemany(self, sql: str, rows: Iterable[Any], /) -> Rows:  # type: ignore[override]
         self._acquire()
         try:
@@ -76,6 +78,7 @@ class LedgerConnection(sqlite3.Connection):
         finally:
             self._release_if_idle()
 
+    @override
     def close(self) -> None:
         if not self.is_closed:
             self._acquire()

@@ -4,6 +4,7 @@ import logging
 import os
 import syslog
 from contextlib import suppress
+from typing import override
 
 from polity_cli.system.log import SYSLOG_PRIORITIES, LineFormatter, log_to, logger
 
@@ -33,6 +34,7 @@ class _FileHandler(logging.Handler):
             LineFormatter("%(asctime)s %(levelname)s polity-hook: %(message)s", "%Y-%m-%dT%H:%M:%S%z")
         )
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         # There is nowhere left to report an error.
         with suppress(Exception), open(self._path, "a", encoding="utf-8", errors="replace") as file:
@@ -46,6 +48,7 @@ class _SyslogHandler(logging.Handler):
         super().__init__()
         self.setFormatter(LineFormatter())
 
+    @override
     def emit(self, record: logging.LogRecord) -> None:
         with suppress(Exception):  # there is nowhere left to report an error
             text = self.format(record).encode(errors="replace").decode()  # a name may not be UTF-8

@@ -23,7 +23,7 @@ import errno
 import os
 import signal
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_TERM, check_role, check_visible
@@ -64,6 +64,7 @@ class GuardedCommand(NamedTuple):
     term: int | None = None
     process: int | None = None
 
+    @override
     def __str__(self) -> str:
         term = "a command" if self.term is None else f"a command of term {self.term}"
         return term if self.process is None else f"{term} (process {self.process})"

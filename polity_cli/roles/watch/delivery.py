@@ -7,7 +7,7 @@ the receiver asks for a pause. Each sink has its own worker thread, so that sink
 
 import math
 import threading
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.errors import PolityError
 from polity_cli.roles.watch.outbox import Outbox, RoleChange
@@ -59,6 +59,7 @@ class DeliveryWorker(threading.Thread):
         with self._outbox.updated:
             self._outbox.updated.notify_all()
 
+    @override
     def run(self) -> None:
         try:
             while (change := self._wait_for_change()) is not None:

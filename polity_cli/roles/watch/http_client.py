@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent import futures
 from email.utils import parsedate_to_datetime
 from http.client import HTTPException
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 from urllib.parse import unquote_to_bytes, urlsplit
 
 import requests
@@ -48,6 +48,7 @@ class _MachineCertificates(HTTPAdapter):
         # The strict checks reject a CA without a key usage, as `openssl req -x509` creates it.
         self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
+    @override
     def cert_verify(self, conn: Any, url: str, verify: bool | str, cert: Any) -> None:
         """Load the certificates now, because urllib3 loads none for a proxy that has a context."""
         super().cert_verify(conn, url, verify, cert)  # type: ignore[no-untyped-call]
@@ -60,11 +61,13 @@ class _MachineCertificates(HTTPAdapter):
             self._context.load_verify_locations(file, folder)
         conn.ca_certs = conn.ca_cert_dir = None
 
+    @override
     def build_connection_pool_key_attributes(self, *args: Any, **options: Any) -> Any:
         """Set the context for the receiver. One from `init_poolmanager` would not apply behind a proxy."""
         host, pool = super().build_connection_pool_key_attributes(*args, **options)
         return host, {**pool, "ssl_context": self._context}
 
+    @override
     def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
         """Set the context for a proxy that uses TLS itself."""
         if proxy.lower().startswith("https://"):

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
+from typing import override
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.connect import Dialer, connect_to_serf
@@ -182,6 +183,7 @@ class AgentWatcher(threading.Thread):
         self._settings = settings
         self._stop_requested = stop
 
+    @override
     def run(self) -> None:
         settings, plan, stop = self._settings, self._settings.watch, self._stop_requested
         assert plan is not None
@@ -210,6 +212,7 @@ class AgentWatcher(threading.Thread):
                 last_error = str(error)
             stop.wait(_RESTART_S)
 
+    @override
     def join(self, timeout: float | None = _CLOSE_TIMEOUT_S + 2.0) -> None:
         """Wait for the thread, by default long enough for the watcher to terminate a running command."""
         super().join(timeout)

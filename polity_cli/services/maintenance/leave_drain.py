@@ -5,6 +5,7 @@ a node that is terminated halfway, and would also apply to a successor with the 
 """
 
 from collections.abc import Mapping
+from typing import override
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
@@ -59,16 +60,20 @@ class LeaveEvacuation(Evacuation):
         causes = [f"{standby.node} cannot take over, because {standby.why}" for standby in others]
         return "; ".join([f"{seat} has no standby", *causes])
 
+    @override
     def _read_tenures(self, session: Session) -> dict[str, Tenure]:
         return read_active(session, operation_deadline())
 
+    @override
     def _check_not_undone(self, tenures: Mapping[str, Tenure]) -> None:
         """Do nothing, because there is no mark. `leave.py` checks the tag before each step."""
 
+    @override
     def _refuse_elected(self, session: Session, elected: list[str]) -> Obstacle:
         """Ask for another step, before which `leave.py` releases these roles."""
         return Obstacle(f"{self._node} still holds {', '.join(elected)}", self.services.wording.wait_hint)
 
+    @override
     def _obstacle_to_shutdown(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Ignore the quorum, because the node gives up its vote."""
         return self._checks.needed_for_data(session, tenures, "is leaving, but must stay up")

@@ -17,6 +17,7 @@ import struct
 from collections.abc import Callable, Collection
 from contextlib import ExitStack, suppress
 from hashlib import sha256
+from typing import override
 
 from polity_cli.core.transport.endpoint import Endpoint
 from polity_cli.core.transport.exchange.limits import PortClient
@@ -56,11 +57,13 @@ class _Reader(asyncio.StreamReader):
         self.unread_bytes = 0
         self._client = client
 
+    @override
     def feed_data(self, data: bytes) -> None:  # type: ignore[override]
         super().feed_data(data)
         self.unread_bytes += len(data)
         self._client.count_bytes(len(data))
 
+    @override
     async def readexactly(self, n: int) -> bytes:
         data = await super().readexactly(n)
         self.unread_bytes -= n

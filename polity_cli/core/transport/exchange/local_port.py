@@ -7,7 +7,7 @@ import socket
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack, closing
 from io import FileIO
-from typing import Any
+from typing import Any, override
 
 import msgpack
 
@@ -39,12 +39,14 @@ class _ProcessSocket(socket.socket):
     error, whether that comes from sending a reply or from a reply that the process has left unread.
     """
 
+    @override
     def send(self, data: Any, flags: int = 0, /) -> int:
         try:
             return super().send(data, flags)
         except ConnectionError:
             return len(data)
 
+    @override
     def sendmsg(self, buffers: Iterable[Any], /, *options: Any) -> int:
         parts = list(buffers)
         try:
@@ -52,6 +54,7 @@ class _ProcessSocket(socket.socket):
         except ConnectionError:
             return sum(map(len, parts))
 
+    @override
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         try:
             return super().recv(size, flags)

@@ -12,6 +12,7 @@ import signal
 from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
+from typing import override
 
 from polity_cli.core.wire.report import Phase
 from polity_cli.roles.run.holder import TOO_OLD, HolderOrder
@@ -75,13 +76,16 @@ class SupervisedCommand(RunWork):
         self._watchdog = WatchdogLink()
         self._runner: Runner | None = None
 
+    @override
     def prepare(self, spec: RunSpec, node: str, lock: RunLock) -> None:
         with suppress(OSError):  # the runner tries again, and reports the error
             self._watchdog.prepare(spec, node, lock)
 
+    @override
     def dismiss(self) -> None:
         self._watchdog.dismiss()
 
+    @override
     def run(self, held: Confirmed) -> Ended:
         runner = Runner(held, self._watchdog)
         runner.start(self._cancelled_by)
@@ -93,6 +97,7 @@ class SupervisedCommand(RunWork):
         if self._runner is not None:
             self._runner.fail(why)
 
+    @override
     def close(self) -> None:
         self._watchdog.close()
 

@@ -5,6 +5,7 @@ import signal
 from collections.abc import Collection
 from contextlib import suppress
 from math import inf
+from typing import override
 
 from polity_cli.roles.run.process.daemons import with_su_sessions, without_daemons
 from polity_cli.roles.run.process.parent_death import ParentDeathSignal
@@ -250,9 +251,11 @@ class SharedGroupCommand(RunningCommand):
     def _is_member(self, pid: int) -> bool:
         return pid == self.pid or processes.group_of(pid) in (self._group, self.pid)
 
+    @override
     def _members(self) -> list[int]:
         return list(filter(self._is_member, processes.family(os.getpid())))
 
+    @override
     def _signal_group(self, number: int) -> bool:
         # The search ends at the watchdog of a nested run, whose runner forwards the signal. It finishes
         # before the first signal is sent, to spare the processes that a trap starts.

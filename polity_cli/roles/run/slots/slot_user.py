@@ -6,7 +6,7 @@ A run appends its schedule and a digest of its command to the reason of its tenu
 
 import hashlib
 import os
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.operations.user_reasons import JOB_NOTE, with_note, without_note
 from polity_cli.errors import BadInput
@@ -27,6 +27,7 @@ class SlotUser(NamedTuple):
         """Return whether `line` is the same schedule as this job's, regardless of spelling."""
         return _digest_of(self.line) == _digest_of(line)
 
+    @override
     def __str__(self) -> str:
         is_readable = self.line and not self.line.startswith("#")
         return f"the cron line '{self.line}'" if is_readable else "another job"

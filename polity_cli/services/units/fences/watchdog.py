@@ -10,7 +10,7 @@ import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from math import ceil
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import Unfit
@@ -97,15 +97,19 @@ class WatchdogFence(Fencing):
     def __init__(self, watchdog: Watchdog) -> None:
         self._watchdog = watchdog
 
+    @override
     def check_new(self) -> None:
         check_trusted()
 
+    @override
     def problems(self) -> Iterator[ServiceProblem]:
         return problems()
 
+    @override
     def shared_units(self) -> dict[str, str]:
         return {UNIT: _owner_unit()}
 
+    @override
     def stop_without_quorum(self, role: Bounds) -> str:
         timeout_s = watchdog_devices.TIMEOUTS_S[0]
         lock = fenced_bounds(role, timeout_s)
@@ -113,24 +117,30 @@ class WatchdogFence(Fencing):
         kill = f"the service has {lock.kill_grace_s:.3g} s to stop before it is killed"
         return f"{kill}; if that fails, this machine is reset after about {reset_s} s"
 
+    @override
     def timeout_s(self) -> int:
         return self._watchdog.timeout_s()
 
+    @override
     def lock_bounds(self, role: Bounds, timeout_s: int) -> Bounds:
         return fenced_bounds(role, timeout_s) if timeout_s else role
 
+    @override
     def arm(self, timing: FenceTiming) -> None:
         if timing.timeout_s:
             logger.debug("arming the watchdog device with a timeout of %d s", timing.timeout_s)
             self._watchdog.arm(_claim_for(timing))
 
+    @override
     def extend(self, timing: FenceTiming) -> None:
         if timing.timeout_s:
             self._watchdog.extend(_claim_for(timing))
 
+    @override
     def disarm(self) -> None:
         self._watchdog.disarm()
 
+    @override
     def armed_timeout_s(self) -> int:
         claim = self._watchdog.claim
         return claim.timeout_s if claim else 0

@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 from functools import cache
 from glob import glob
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.services.units.fences import softdog
 from polity_cli.system.clock import boottime_s
@@ -38,6 +38,7 @@ class Candidate(NamedTuple):
     doubt: str = ""
     is_active: bool = False
 
+    @override
     def __str__(self) -> str:
         return f"{self.path} ({self.identity})"
 

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from ipaddress import ip_interface
+from typing import override
 
 from polity_cli.errors import BadInput, Unfit
 from polity_cli.system import interfaces
@@ -45,6 +46,7 @@ class Address:
         if is_network_or_broadcast or is_special or self.ip.is_unspecified or "%" in text:
             raise BadInput(f"{text} cannot be used as a virtual IP", hint=_ADDRESS_HINT)
 
+    @override
     def __str__(self) -> str:
         return str(self.with_prefix)
 

@@ -7,7 +7,7 @@ import re
 import subprocess
 from contextlib import suppress
 from functools import cached_property
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.errors import Unfit
 from polity_cli.services.units.storage import devices
@@ -225,6 +225,7 @@ class MultipathDisk(ScsiDisk):
     multipathd registers a recovered path before using it, but only if the disk still lists the key.
     """
 
+    @override
     def paths(self) -> list[str]:
         states = self._ask_daemon("show", "paths", "raw", "format", "%d %t")
         active = re.findall(r"^(\w+) +active", states, re.MULTILINE)
@@ -233,6 +234,7 @@ class MultipathDisk(ScsiDisk):
             raise Unfit(f"{self.path} has no active path", hint=UNREACHABLE_HINT)
         return paths
 
+    @override
     def check_support(self) -> None:
         if not re.search(r'^\s*reservation_key\s+"?file', self._ask_daemon("show", "config"), re.MULTILINE):
             raise Unfit(
@@ -242,6 +244,7 @@ class MultipathDisk(ScsiDisk):
             )
         super().check_support()
 
+    @override
     def _register_paths(self, *options: str) -> None:
         """Register through mpathpersist, which also tells multipathd the key."""
         _checked_output(self.path, run("mpathpersist", *options, self.path))

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import suppress
 from math import inf
+from typing import override
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
@@ -42,6 +43,7 @@ class SharedDisks(Storage):
 
     # For commands and the inspection
 
+    @override
     def admit(self, node: str) -> list[str]:
         """Check the disks. An unreserved one is tested with a temporary key, even with `--dry-run`."""
         disks = self._find_disks()
@@ -67,6 +69,7 @@ class SharedDisks(Storage):
             if not disk.can_persist
         ]
 
+    @override
     def problems(self) -> Iterator[ServiceProblem]:
         try:
             disks = self._find_disks()
@@ -74,6 +77,7 @@ class SharedDisks(Storage):
             return
         yield from self._other_uses(disks)
 
+    @override
     def prove_refusal(self, node: str) -> list[str]:
         seen = []
         for disk in self._find_disks():
@@ -100,9 +104,11 @@ class SharedDisks(Storage):
             seen.append(f"{disk.path} refuses writes from {node}{over}")
         return seen
 
+    @override
     def is_fenced(self) -> bool:
         return any(map(self._is_reserved, self._find_disks()))
 
+    @override
     def unfence(self, session: Session) -> None:
         key = Key.of(self._definition.role, session.node)
         for disk in filter(self._is_reserved, self._find_disks()):
@@ -128,6 +134,7 @@ class SharedDisks(Storage):
 
     # For the supervisor
 
+    @override
     def check_standby(self, client: Client) -> Condition:
         try:
             if boottime_s() >= self._search_at_s:
@@ -140,12 +147,14 @@ class SharedDisks(Storage):
             raise
         return Condition()
 
+    @override
     def take(self, access: Access, *, is_in_use: bool) -> None:
         take = reservations.take_in_use if is_in_use else reservations.take
         for disk in self._find_disks():
             take(disk, self._key(access), access)
             logger.info("%s has reserved %s", access.node, disk.path)
 
+    @override
     def check_holder(self, access: Access) -> Condition:
         key = self._key(access)
         is_recent = boottime_s() < self._search_at_s

@@ -1,6 +1,7 @@
 """Adapts `Run` for a supervisor, covering one cycle of waiting for the role, holding it and releasing it."""
 
 from logging import INFO, WARNING
+from typing import override
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
@@ -42,17 +43,21 @@ class ServiceRun(Frontend, RunWork):
             held.note_survivors()
         return held
 
+    @override
     def check_may_request(self, session: Session, spec: RunSpec) -> None:
         self._lock_manager.check_may_request(session, spec.role)
 
+    @override
     def before_own_term(self, session: Session, seat: str, given: Tenure) -> None:
         if given.is_pinned:
             self._lock_manager.pin_on_request(session, seat, given)
 
+    @override
     def advise(self, text: str) -> None:
         """Log the advice without setting `news`, which `polity service add` reads as being a standby."""
         logger.info("%s", text)
 
+    @override
     def report(self, text: str, *, hint: str = "", is_urgent: bool = False) -> None:
         logger.log(WARNING if is_urgent else INFO, "%s%s", text, hint and f"; {hint}")
         self.news = text

@@ -5,6 +5,7 @@ A unit's *workload* is the container or Compose stack that it starts.
 
 from collections.abc import Iterator
 from functools import partial
+from typing import override
 
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import BadInput
@@ -48,6 +49,7 @@ class ContainerKind(ServiceKind):
 
     # Admission and inspection
 
+    @override
     def check_against_group(self, definition: Definition, state: State) -> None:
         if not self._is_engine_a_resource(definition, state):
             return
@@ -57,6 +59,7 @@ class ContainerKind(ServiceKind):
         if DOCKER in definition.before_mounts:
             raise BadInput(f"{DOCKER} could run containers without {definition.mounts[-1]}", hint=hint)
 
+    @override
     def auto_start_problems(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         container = Container.of(state)
         if container is None or self._is_engine_a_resource(definition, state):
@@ -64,11 +67,13 @@ class ContainerKind(ServiceKind):
         if revival := container.revival(state):
             yield ServiceProblem(Effect.UNGUARDED, *revival)
 
+    @override
     def monitoring_gaps(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if self._workload(state) is None and STARTS_CONTAINER.search(state["ExecStart"]):
             hint = f"change {self.name} to call {_KNOWN_COMMANDS} as root, without a variable in NAME"
             yield ServiceProblem(Effect.DOUBTFUL, f"polity cannot check the container of {self.name}", hint)
 
+    @override
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         if self._workload(state) is None:
             yield (
@@ -77,25 +82,30 @@ class ContainerKind(ServiceKind):
             )
         yield from super().caveats(definition, state)
 
+    @override
     def _can_be_undone(self, state: State) -> bool:
         return self._workload(state) is not None or super()._can_be_undone(state)
 
+    @override
     def needs_fence(self, state: State) -> bool:
         # The engine's name alone may be part of another program's name, such as docker-exporter.
         starts_container = self._workload(state) is not None or STARTS_CONTAINER.search(state["ExecStart"])
         return bool(starts_container) or super().needs_fence(state)
 
+    @override
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
     # Files
 
+    @override
     def needed_by_supervisor(self, state: State) -> list[str]:
         workload = self._workload(state)
         return [DOCKER] if workload and workload.engine.endswith("docker") else []
 
     # While running
 
+    @override
     def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         observation = super().observe(resources, state)
         if self._is_engine_down(resources, state):
@@ -119,6 +129,7 @@ class ContainerKind(ServiceKind):
             resources.states[DOCKER]
         )
 
+    @override
     def _stop_external_leftovers(self, state: State) -> None:
         workload = self._workload(state)
         if workload and workload.presence():
@@ -126,6 +137,7 @@ class ContainerKind(ServiceKind):
 
     # Stopping
 
+    @override
     def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if remaining := super().presence(resources, state, is_thorough=is_thorough):
             return remaining
@@ -134,6 +146,7 @@ class ContainerKind(ServiceKind):
             return ""
         return self._throttle.presence(workload.presence, is_thorough=is_thorough)
 
+    @override
     def _force(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         workload = self._workload(state)
         if self._is_engine_down(resources, state):

@@ -2,6 +2,7 @@
 
 import signal
 from collections.abc import Iterator
+from typing import override
 
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.resources import engines
@@ -23,6 +24,7 @@ class EngineKind(ServiceKind):
         super().__init__(name)
         self._throttle = engines.Throttle()
 
+    @override
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         yield (
             f"because polity manages {self.name}, no Docker container can run on a standby, not even those "
@@ -30,12 +32,15 @@ class EngineKind(ServiceKind):
         )
         yield from super().caveats(definition, state)
 
+    @override
     def needs_fence(self, state: State) -> bool:
         return True
 
+    @override
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
+    @override
     def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if remaining := super().presence(resources, state, is_thorough=is_thorough):
             return remaining
@@ -45,6 +50,7 @@ class EngineKind(ServiceKind):
         remaining = engines.docker_processes()
         return f"the containers of {self.name} have left {processes.describe(remaining)}" if remaining else ""
 
+    @override
     def _force(self, resources: ResourceContext, state: State, steps: StopSteps) -> None:
         """Stop the containers that have outlived the daemon, after a crash or because of live-restore."""
         super()._force(resources, state, steps)

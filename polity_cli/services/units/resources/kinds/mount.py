@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import partial
+from typing import override
 
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import BadInput, Unfit
@@ -45,6 +46,7 @@ class MountKind(ResourceKind):
 
     # Admission and inspection
 
+    @override
     def check(self, state: State, state_dir: str) -> None:
         point = state["Where"]
         if not point:  # the unit is missing, which the inspection reports
@@ -53,12 +55,14 @@ class MountKind(ResourceKind):
         if is_system_mount_point(point) or any(f"{path}/".startswith(f"{point}/") for path in needed):
             raise BadInput(f"each node needs its own {point}", hint="list only mounts that the nodes share")
 
+    @override
     def unit_file_problem(self, state: State) -> ServiceProblem | None:
         problem = super().unit_file_problem(state)
         if problem is None and not state["FragmentPath"]:
             return ServiceProblem(Effect.UNFIT, f"{state['Where']} was mounted by hand", _FSTAB_HINT)
         return problem
 
+    @override
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if state["TriggeredBy"]:
@@ -70,6 +74,7 @@ class MountKind(ResourceKind):
             )
         yield from _other_mounts_of_device(self.name, states)
 
+    @override
     def needed_file(self, state: State) -> str:
         needed = set(related(state, "Requires", "Wants")) - set(self.companions(state))
         if any(name.endswith(".service") for name in needed) or not state["FragmentPath"]:
@@ -77,31 +82,38 @@ class MountKind(ResourceKind):
         source = disks.source_of(state["Id"])
         return source if source.startswith("/dev/") else ""
 
+    @override
     def may_outlive_processes(self, state: State) -> bool:
         return True
 
+    @override
     def stays_active_if_omitted(self, state: State) -> bool:
         return True
 
     # Files
 
+    @override
     def drop_in(self, service: ManagedService, definition: Definition, state: State) -> str:
         return "StartLimitIntervalSec=0\n\n[Mount]\nLazyUnmount=no\n"
 
+    @override
     def other_drop_ins(self, service: ManagedService, state: State) -> dict[str, str]:
         if state["SourcePath"] != FSTAB:
             return {}
         text = _fsck_drop_in(service, state["FragmentPath"], f"{systemd.FOLDER}/{self.name}.d/{DROP_IN}")
         return {f"systemd-fsck@.service.d/zz-polity-{self.name}.conf": text}
 
+    @override
     def companions(self, state: State) -> list[str]:
         return [name for name in related(state, "Requires", "Wants") if name.startswith(DISK_WRITERS)]
 
     # While running
 
+    @override
     def prepare_start(self, resources: ResourceContext) -> None:
         resources.mount(self.name)  # reads the unit now, because fstab may change before the stop
 
+    @override
     def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         if not is_down(state):
             with suppress(Unfit, OSError):
@@ -110,9 +122,11 @@ class MountKind(ResourceKind):
 
     # Stopping
 
+    @override
     def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         return resources.mount(self.name).presence(is_thorough=is_thorough) or activity(self.name, state)
 
+    @override
     def is_stopping(self, state: State) -> bool:
         """Return whether an unmount is in progress.
 
@@ -120,6 +134,7 @@ class MountKind(ResourceKind):
         """
         return state["ActiveState"] == ActiveState.DEACTIVATING
 
+    @override
     def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
         # This comes first, because it records what is mounted.
         remaining = resources.presence(self.name, state)

@@ -4,6 +4,7 @@ import re
 import signal
 from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import override
 
 from polity_cli.core.wire.managed_services import RUNS_POLITY, Effect, ServiceProblem
 from polity_cli.errors import BadInput
@@ -34,6 +35,7 @@ class ServiceKind(ResourceKind):
 
     # Admission and inspection
 
+    @override
     def check(self, state: State, state_dir: str) -> None:
         for part in systemd.show(parts_of(state), ["ActiveState"]):
             if is_running(state) and part["ActiveState"] == ActiveState.FAILED:
@@ -48,6 +50,7 @@ class ServiceKind(ResourceKind):
                 hint="restart it if its daemon has died, or set Type=oneshot if it has no daemon",
             )
 
+    @override
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         state = states[self.name]
         if re.search(RUNS_POLITY, state["ExecStart"]):
@@ -72,20 +75,24 @@ class ServiceKind(ResourceKind):
             )
         yield from login_sessions.problems(state)
 
+    @override
     def needed_file(self, state: State) -> str:
         if state["RootDirectory"] or state["RootImage"]:
             return ""
         program = re.match(r"\{ path=(/.*?) ; ", state["ExecStartPre"] or state["ExecStart"])
         return program[1] if program else ""
 
+    @override
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         yield from super().caveats(definition, state)
         if state["OnFailure"]:
             yield f"OnFailure= of {self.name} may not run any more, because polity handles its failures"
 
+    @override
     def needs_fence(self, state: State) -> bool:
         return state["Type"] == ServiceType.ONESHOT and self._can_be_undone(state)
 
+    @override
     def is_never_undone(self, state: State) -> bool:
         if state["Type"] != ServiceType.ONESHOT or self._can_be_undone(state):
             return False
@@ -96,16 +103,19 @@ class ServiceKind(ResourceKind):
     def _can_be_undone(self, state: State) -> bool:
         return bool(state["ExecStop"] or state["ExecStopPost"])
 
+    @override
     def may_outlive_processes(self, state: State) -> bool:
         """Return whether a stop command suggests that the main process may be only a client of the server."""
         client_types = (ServiceType.SIMPLE, ServiceType.EXEC, ServiceType.ONESHOT)
         return self._can_be_undone(state) and state["Type"] in client_types
 
+    @override
     def stays_active_if_omitted(self, state: State) -> bool:
         return state["Type"] == ServiceType.ONESHOT
 
     # Files
 
+    @override
     def drop_in(self, managed_service: ManagedService, definition: Definition, state: State) -> str:
         text = ""
         for earlier in definition.units[: definition.units.index(self.name)]:
@@ -132,14 +142,17 @@ RestartPreventExitStatus=
             text += "RestartMaxDelaySec=infinity\nRestartSteps=0\n"
         return text
 
+    @override
     def companions(self, state: State) -> list[str]:
         return [*sockets_of(state), *parts_of(state)]
 
     # While running
 
+    @override
     def prepare_start(self, resources: ResourceContext) -> None:
         """Do nothing, because a service needs no preparation."""
 
+    @override
     def observe(self, resources: ResourceContext, state: State) -> ResourceObservation:
         login_sessions.claim(state)  # a new session changes no state of the unit
         if self.name in resources.definition.units and self._has_lost_its_daemon(state):
@@ -153,6 +166,7 @@ RestartPreventExitStatus=
             return False
         return not (login_sessions.processes_of(state) or login_sessions.unproven_processes(state))
 
+    @override
     def stop_crash_leftovers(self, resources: ResourceContext, state: State) -> bool:
         if is_running(state):  # the restart runs its stop commands
             return True
@@ -170,12 +184,14 @@ RestartPreventExitStatus=
 
     # Stopping
 
+    @override
     def presence(self, resources: ResourceContext, state: State, *, is_thorough: bool) -> str:
         if not is_down(state):
             return activity(self.name, state)
         remaining = resources.processes_of(self.name)
         return f"{self.name} has left {processes.describe(remaining)}" if remaining else ""
 
+    @override
     def remove(self, resources: ResourceContext, state: State, steps: StopSteps) -> str:
         steps.ask_systemd(self.name, state)
         if remaining := resources.presence(self.name, state):

@@ -4,6 +4,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from typing import override
 
 from polity_cli.core.wire.managed_services import Effect, ServiceProblem
 from polity_cli.errors import BadInput, Unfit
@@ -32,6 +33,7 @@ class StackKind(ContainerKind):
         super().__init__(name)
         self._stack_watch = StackWatch()
 
+    @override
     def _workload(self, state: State) -> Stack:
         command = ComposeCommand.of(state)
         if command is None:
@@ -40,6 +42,7 @@ class StackKind(ContainerKind):
 
     # Admission and inspection
 
+    @override
     def check_against_group(self, definition: Definition, state: State) -> None:
         """Raise BadInput if Docker could start the stack on a standby, or a running stack has failed."""
         super().check_against_group(definition, state)
@@ -61,6 +64,7 @@ class StackKind(ContainerKind):
                 hint="start the container again, or take its service out of the stack",
             )
 
+    @override
     def problems(self, states: Mapping[str, State]) -> Iterator[ServiceProblem]:
         yield from super().problems(states)
         if DOCKER in states:
@@ -77,6 +81,7 @@ class StackKind(ContainerKind):
                     stack, {container.service for container in auto_restarting}, auto_restarting
                 )
 
+    @override
     def monitoring_gaps(self, definition: Definition, state: State) -> Iterator[ServiceProblem]:
         if DOCKER in definition.units:
             return
@@ -108,16 +113,19 @@ class StackKind(ContainerKind):
     def _naming_hint(self) -> str:
         return f"add `-p NAME` with the current project name to every Compose command in {self.name}"
 
+    @override
     def caveats(self, definition: Definition, state: State) -> Iterator[str]:
         for problem in self.monitoring_gaps(definition, state):
             yield problem.text
         yield from super().caveats(definition, state)
 
+    @override
     def _has_lost_its_daemon(self, state: State) -> bool:
         """Return False, because `up -d` leaves no process in the unit, whatever its type."""
         return False
 
     # While running
 
+    @override
     def _observe_workload(self, state: State) -> ResourceObservation:
         return self._stack_watch.observe(self._workload(state), state)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
 from math import inf
+from typing import override
 
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
@@ -81,6 +82,7 @@ class MirrorStorage(Storage):
 
     # For commands and the inspection
 
+    @override
     def admit(self, node: str) -> list[str]:
         resource = self.resource()
         for problem in resources.problems(resource):
@@ -95,6 +97,7 @@ class MirrorStorage(Storage):
             )
         return [f"{problem.text}; {problem.hint}" for problem in resources.warnings(resource)]
 
+    @override
     def problems(self) -> Iterator[ServiceProblem]:
         try:
             resource = self.resource()
@@ -106,6 +109,7 @@ class MirrorStorage(Storage):
         except Unfit as error:
             yield ServiceProblem(Effect.UNFIT, str(error), error.hint)
 
+    @override
     def problems_without_fence(self) -> Iterator[ServiceProblem]:
         for resource in map(resources.find, self._mirrored):
             if not resources.guards_itself(resource):
@@ -117,6 +121,7 @@ class MirrorStorage(Storage):
                     "needs. To keep another fence, set up DRBD's own `fencing` or `quorum`",
                 )
 
+    @override
     def prove_refusal(self, node: str) -> list[str]:
         resource = self.resource()
         for problem in resources.problems(resource):
@@ -137,19 +142,23 @@ class MirrorStorage(Storage):
             hint=f"run `drbdadm secondary {resource.name}` on {node}, and repeat the test",
         )
 
+    @override
     def is_fenced(self) -> bool:
         return any(resources.find(device).asks_polity for device in self._mirrored)
 
+    @override
     def forget(self) -> None:
         """Clear `was_proven`, because nothing will notice if this replica falls behind."""
         for device in self._mirrored:
             handler.forget_proof(resources.find(device).name)
 
+    @override
     def unfence(self, session: Session) -> None:
         raise Unfit("DRBD keeps calling polity until you change its `fencing` and `fence-peer` settings")
 
     # For the supervisor
 
+    @override
     def check_standby(self, client: Client) -> Condition:
         self.release(client)  # a manually promoted replica would prevent the holder from starting
         self._read_configuration()
@@ -165,6 +174,7 @@ class MirrorStorage(Storage):
             return findings.unidentified(controller.resource.name, controller.identity_error)
         return self._configuration_problem
 
+    @override
     def take(self, access: Access, *, is_in_use: bool) -> None:
         controller = self._controller
         self._read_configuration(force=True)
@@ -191,6 +201,7 @@ class MirrorStorage(Storage):
                     raise
                 access.over.wait(self.check_s)
 
+    @override
     def check_holder(self, access: Access) -> Condition:
         try:
             controller = self._controller
@@ -204,6 +215,7 @@ class MirrorStorage(Storage):
         must_stop = view.current is not None and rules.must_stop(view.current, view.replica)
         return self._condition(findings.obstacle(view) if must_stop else None)
 
+    @override
     def assist_stop(self, client: Client, silence: Callable[[], None]) -> None:
         controller = self._controller
         if not controller.observe().is_frozen or controller.may_thaw(client):
@@ -219,6 +231,7 @@ class MirrorStorage(Storage):
         )
         controller.command("resume-io")
 
+    @override
     def release(self, client: Client) -> None:
         if not drbd.has_primary():  # so an error in DRBD's files does not block a standby
             return
@@ -247,6 +260,7 @@ class MirrorStorage(Storage):
             Stop().wait(self.check_s)
         self._controller.command("secondary")
 
+    @override
     def prepare_shutdown(self) -> None:
         """Disconnect cleanly, so that the holder's writes do not have to wait for a timeout."""
         if not self._controller.observe().is_primary:
