@@ -14,7 +14,7 @@ def check_zones(health: QuorumHealth, members: Collection[Node]) -> Iterator[Fin
     """Check the zones of the working voters, if the cluster uses zones."""
     misspelt = list(_check_spelling(members))
     yield from misspelt
-    working = {node for each in health.sets for node in each.working}
+    working = {*each.working for each in health.sets}
     zoned = {node.name for node in members if node.zone and (node.name in working or node.may_be_spare)}
     if not zoned or health.margin <= 0:  # the check of the quorum warns if no voter may fail
         return

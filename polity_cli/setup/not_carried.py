@@ -171,4 +171,4 @@ def crontabs() -> list[str]:
 
 
 def _expand_globs(patterns: Sequence[str]) -> list[str]:
-    return [path for pattern in patterns for path in sorted(glob(pattern))]
+    return [*sorted(glob(pattern)) for pattern in patterns]

@@ -129,7 +129,7 @@ def _due_slots(
     """Return the latest slots that must have started, by the voters' clocks and the job's --start-within."""
     voters = [node.name for node in session.members() if node.is_live_voter]
     reports = read_reports(session, {*voters, session.node}, roles=[role], fresh_s=None, deadline=deadline)
-    jobs = [work for report in reports.values() for work in report.work]
+    jobs = [*report.work for report in reports.values()]
     # `polity job add` changes a schedule at once, but only the next run records that.
     if is_recorded and jobs and all(job.origin == Origin.TIMER and job.line != line for job in jobs):
         return []

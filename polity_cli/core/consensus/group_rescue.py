@@ -183,7 +183,7 @@ def awaited_nodes(census: Census) -> list[str]:
     """Return the silent nodes that must answer, or fail, before a rescue can start."""
     known = _with_predecessors(census.clusters, census.rescues)
     rescuers = {each.rescuer for each in census.rescues.values() if each.polity not in known}
-    voters = {node for cluster_id in census.clusters for node in census.decisive_silent_voters(cluster_id)}
+    voters = {*census.decisive_silent_voters(cluster_id) for cluster_id in census.clusters}
     return sorted(voters | (rescuers & census.silent))
 
 
@@ -251,7 +251,7 @@ def successor_to_follow(census: Census, node: str) -> AnnouncedRescue | ReasonTo
 def current_successors(census: Census, cluster_id: bytes) -> list[AnnouncedRescue]:
     """Return the successors of a cluster, except those that have lost their quorum and been replaced too."""
     successors = _successors(census, cluster_id)
-    replaced = {old for each in successors for old in each.predecessors}
+    replaced = {*each.predecessors for each in successors}
     return [each for each in successors if each.polity not in replaced or census.has_quorum(each.polity)]
 
 
@@ -292,7 +292,5 @@ def _successors(census: Census, cluster_id: bytes) -> list[AnnouncedRescue]:
 
 def _with_predecessors(clusters: Iterable[bytes], rescues: Mapping[bytes, AnnouncedRescue]) -> list[bytes]:
     result = list(clusters)
-    result += [
-        old for cluster_id in result if cluster_id in rescues for old in rescues[cluster_id].predecessors
-    ]
+    result += [*rescues[cluster_id].predecessors for cluster_id in result if cluster_id in rescues]
     return list(dict.fromkeys(result))

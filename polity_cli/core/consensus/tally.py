@@ -150,7 +150,7 @@ def listed(answers: Iterable[RoleList]) -> tuple[set[str], str | None]:
     """
     answers = list(answers)
     cut = min((a.roles[-1] for a in answers if a.more and a.roles), key=str.encode, default=None)
-    names = {role for answer in answers for role in answer.roles}
+    names = {*answer.roles for answer in answers}
     return (names if cut is None else {n for n in names if n.encode() <= cut.encode()}), cut
 
 

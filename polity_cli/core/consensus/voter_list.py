@@ -100,7 +100,7 @@ class VoterList(NamedTuple):
     @property
     def voters(self) -> tuple[Enrolled, ...]:
         """The voters of all voter sets, each once, in order of node name."""
-        everyone = {e for voter_set in self.voter_sets for e in voter_set.voters}
+        everyone = {*voter_set.voters for voter_set in self.voter_sets}
         return tuple(sorted(everyone, key=lambda e: (e.node, e.voter)))
 
     @property

@@ -75,7 +75,7 @@ def ask_about_unknown_voters(session: Session, state_dir: str) -> None:
     memory = VoterMemory(state_dir, session.namespace, session.node)
     if unknown := listed - {node.name for node in members} - memory.replaceable(members, listed):
         reports = read_reports(session, listed.intersection(alive_nodes(session)), roles=())
-        reported = {node for report in reports.values() for node in report.replaceable_voters}
+        reported = {*report.replaceable_voters for report in reports.values()}
         memory.replaceable(members, listed, reported & unknown)
 
 

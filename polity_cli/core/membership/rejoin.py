@@ -230,7 +230,7 @@ class Rejoiner:
                 self._snapshot.alive,
             ]
         others = [sorted(set(source) - set(alive.values())) for source in sources]
-        return [address for source in others for address in shuffled(source)[:_MAX_PROBES]]
+        return [*shuffled(source)[:_MAX_PROBES] for source in others]
 
     @cached_property
     def _config(self) -> SerfConfig:
@@ -273,7 +273,7 @@ class Rejoiner:
         # A name may take half a minute to look up. Its probe then counts in a later round.
         done = futures.wait(self._probes.values(), _ANSWER_S).done
         self._probes = {address: probe for address, probe in self._probes.items() if probe not in done}
-        return {resolved for probe in done for resolved in probe.result()}.difference(alive)
+        return {*probe.result() for probe in done}.difference(alive)
 
     def _take_due(self, reachable: set[str], view: SerfView) -> set[str]:
         """Return the addresses to join now, and keep timing the others."""

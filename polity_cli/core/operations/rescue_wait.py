@@ -72,9 +72,7 @@ def recognising_rescues(session: Session, *, was_waiting: bool) -> Iterator[None
         if not _is_due_to_rescue(session, error, was_waiting=was_waiting):
             raise
         newest = max(error.clusters, key=floor_of)
-        behind = {
-            node for cluster_id, nodes in error.clusters.items() if cluster_id != newest for node in nodes
-        }
+        behind = {*nodes for cluster_id, nodes in error.clusters.items() if cluster_id != newest}
         names = ", ".join(sorted(behind)) or session.node
         raise RescueUnderWay(
             f"the cluster was rescued, but these nodes have not joined the new cluster yet: {names}",

@@ -284,7 +284,7 @@ class DirectNetwork:
         if isinstance(message, AskQueue) and self.own_voter and not again:
             nodes = [self.own_voter]
         earlier = [other for other in self._requests.values() if other.message == message]
-        awaited = {node for other in earlier for node in other.awaited}
+        awaited = {*other.awaited for other in earlier}
         if awaited and self._link.is_open:
             self._repeat(message, self._recipients(message, nodes) - awaited, earlier)
             return

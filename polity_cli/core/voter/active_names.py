@@ -51,7 +51,7 @@ def _records_and_seats(ledger: Ledger, names: Collection[str]) -> set[str]:
     }
     records = {name for name in names if name.startswith(uses.PREFIX)}
     stems = roles.keys() - map(uses.stem_in, records)
-    others = ledger.registers_of([name for stem in stems for name in ledger.roles_with_prefix(stem)])
+    others = ledger.registers_of([*ledger.roles_with_prefix(stem) for stem in stems])
     records.update(name for name, register in others.items() if uses.is_in_force(register.tenure))
     found = set(records)
     for record in records:

@@ -153,7 +153,7 @@ class RoleResources(NamedTuple):
     @staticmethod
     def of(reports: Iterable[WorkReport]) -> RoleResources:
         works = list(reports)
-        disks = {disk for work in works for disk in disks_in(work)}
+        disks = {*disks_in(work) for work in works}
         return RoleResources(
             disks=sorted(disk for disk in disks if not any(_has_more_detail(other, disk) for other in disks)),
             ips={member.partition("/")[0] for work in works for member in work.members if "/" in member},

@@ -140,7 +140,7 @@ def evaluate_schedules(
     facts: RoleFacts, schedules: list[ReportedSchedule], now_s: float
 ) -> Iterator[Problem]:
     """Warn if the job's schedule differs between nodes, unless a change is being rolled out."""
-    nodes = [report for schedule in schedules for report in schedule.nodes]
+    nodes = [*schedule.nodes for schedule in schedules]
     # An unnamed zone could be any zone.
     zones = {offsets_of(schedule.zone, int(now_s // DAY_S)) for schedule in schedules if schedule.zone}
     normalized_lines = {_normalized_line(schedule.line) for schedule in schedules}

@@ -19,7 +19,7 @@ def evaluate_service(facts: RoleFacts, now_s: float) -> tuple[Service, list[Prob
     """Return the row of a service, and its problems."""
     case = ServiceCase(facts, now_s)
     row = row_of(facts, case.state)._replace(is_up=case.is_up, stopping_on=case.stopping_on)
-    problems = [problem for rule in _RULES for problem in rule(case)]
+    problems = [*rule(case) for rule in _RULES]
     return row, problems
 
 

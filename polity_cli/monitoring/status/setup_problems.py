@@ -114,7 +114,7 @@ def _shared_resource_problems(managed_services: Mapping[str, Mapping[str, WorkRe
 
 
 def _service_units(by_node: Mapping[str, WorkReport]) -> set[str]:
-    resources = {resource for work in by_node.values() for resource in work.members}
+    resources = {*work.members for work in by_node.values()}
     return {resource for resource in resources if resource.endswith(".service")}
 
 

@@ -68,7 +68,7 @@ def read_queues(session: Session, roles: Iterable[str], deadline: Deadline) -> d
 
 def with_queues(session: Session, view: View, seats: Collection[str], deadline: Deadline) -> View:
     """Add the queues and notes of these seats. Raises SerfError."""
-    names = sorted({name for seat in seats for name in view.names_of(seat)})
+    names = sorted({*view.names_of(seat) for seat in seats})
     queues = read_queues(session, names, deadline.within(ANSWER_S * len(names)))
     notes = {name: merged_notes(session, name, deadline.within(ANSWER_S)) for name in queues}
     return view._replace(queues=queues, notes=_parse_notes(notes))

@@ -146,7 +146,7 @@ def _roles_to_report(view: View, seats: Collection[str] | None, depth: Depth) ->
     """Return the roles to ask about, or None for all: only a full report reveals the jobs of a service."""
     if seats is None or depth is Depth.OBJECTIONS:
         return None
-    return [name for seat in seats for name in view.names_of(seat)]
+    return [*view.names_of(seat) for seat in seats]
 
 
 def _with_jobs(session: Session, view: View, seats: Collection[str]) -> View:

@@ -73,7 +73,7 @@ class LeavingCommands:
         is_complete = False
         with suppress(NoQuorum):  # the voters may be too slow to list the leases
             answers = session.leases.running(deadline=Deadline(ANSWER_S))
-            listed = [lease for leases in answers for lease in leases]
+            listed = [*leases for leases in answers]
             # A truncated listing replaces the shortest leases, which are the ones needed here, with one entry
             # for VOTER_LIST.
             is_complete = all(lease.role != VOTER_LIST for lease in listed)

@@ -147,7 +147,7 @@ class RescueCoordinator:
         self._check_unchanged(census, participants)
         extracts = self._read_ledgers(census)
         registers = ledger_rules.merged(each.registers for each in extracts.values())
-        leases = [lease for each in extracts.values() for lease in each.leases]
+        leases = [*each.leases for each in extracts.values()]
         work_leases = lease_list.of_work(leases)
         _check_work_is_known(census, registers, work_leases)
         self._check_serf_knows_losses(census, registers)

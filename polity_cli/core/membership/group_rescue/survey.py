@@ -112,7 +112,7 @@ class Surveyor:
 
         if self._session is not None:
             survivors |= identify_through_serf(self._session, set(nodes) - survivors.keys())
-        remembered = {name for reply in replies.values() for name in reply.replaceable}
+        remembered = {*reply.replaceable for reply in replies.values()}
         replaceable = replaceable_in(self.members(), remembered)
         silent = self.alive() - survivors.keys()
         census = Census(survivors, frozenset(silent), frozenset(replaceable))

@@ -148,5 +148,5 @@ def _heaviest(clients: Collection[PortClient], weight: Callable[[list[PortClient
         for client in heaviest:
             groups[client.origin[:level]].append(client)
         most = max(map(weight, groups.values()))
-        heaviest = [client for group in groups.values() if weight(group) == most for client in group]
+        heaviest = [*group for group in groups.values() if weight(group) == most]
     return heaviest

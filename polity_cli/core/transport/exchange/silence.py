@@ -122,7 +122,7 @@ class Notices:
 
     def _check(self) -> None:
         now_s = monotonic()
-        nodes = {node for process in self._waiting for node in process.awaited}
+        nodes = {*process.awaited for process in self._waiting}
         faulty = {node for node in nodes if self._has_fault(node)}
         for process in self._waiting:
             for node in faulty.intersection(process.awaited):

@@ -44,9 +44,9 @@ def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[in
     daemons = set(pids).difference(in_session)
     if not (in_session and daemons):
         return in_session
-    ends_of_daemons = {end for pid in daemons for end in _pipe_ends(pid)}
+    ends_of_daemons = {*_pipe_ends(pid) for pid in daemons}
     proxies = [pid for pid in in_session if _is_proxy(pid, ends_of_daemons)]
-    helpers = {pid for proxy in proxies for pid in processes.family(proxy)}
+    helpers = {*processes.family(proxy) for proxy in proxies}
     return [pid for pid in in_session if pid not in helpers]
 
 

@@ -35,7 +35,7 @@ class Orphans:
 
     def names(self) -> str:
         """Return the names of the command's running processes, for a message."""
-        unrelated = {pid for child in self._unrelated for pid in processes.family(child)}
+        unrelated = {*processes.family(child) for child in self._unrelated}
         return ", ".join(first_names(os.getpid(), excluded=unrelated).values())
 
     def kill(self) -> list[int] | None:

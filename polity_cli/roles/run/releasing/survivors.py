@@ -79,7 +79,7 @@ def _stop_privileged_steps(role: str, invocation: RunInvocation, proven: set[int
     relays = set(filter(processes.hides_environment, above))
     processes.signal_all(sorted(above - relays), signal.SIGSTOP)
     # sudo passes the signal on to a second sudo process, which monitors the step's terminal.
-    inner = {child for pid in relays | known for child in processes.children(pid)}
+    inner = {*processes.children(pid) for pid in relays | known}
     if outermost := relays - inner:
         names = processes.describe(outermost)
         logger.warning("the `polity run` of %s was killed; sending SIGTERM to %s", role, names)

@@ -131,7 +131,7 @@ def _problems_of_storage(definition: Definition) -> Iterator[ServiceProblem]:
 
 def unguarded(service: ManagedService, states: Mapping[str, State]) -> list[str]:
     """Return the resources and companions that systemd would start without the permit. Raises Unfit."""
-    companions = [name for unit, state in states.items() for name in kind_of(unit, state).companions(state)]
+    companions = [*kind_of(unit, state).companions(state) for unit, state in states.items()]
     units = {**states, **look(companions)}
     return [unit for unit, state in units.items() if _is_loaded(state) and not _is_guarded(service, state)]
 

@@ -57,7 +57,7 @@ def advice_on_unmanaged_neighbours(
 
     `states` describes the service's units. The supervisor's `options` are included in the suggested commands.
     """
-    parts = [part for state in states.values() for part in parts_of(state)]
+    parts = [*parts_of(state) for state in states.values()]
     moving = _moving_units(states)
     yield from _advice_on_dependencies(definition, moving, options)
     yield from _advice_on_dependents(definition, moving, parts, options)
@@ -67,7 +67,7 @@ def advice_on_unmanaged_neighbours(
 
 
 def _moving_units(states: Mapping[str, State]) -> dict[str, State]:
-    parts = [part for state in states.values() for part in parts_of(state)]
+    parts = [*parts_of(state) for state in states.values()]
     return systemd.closure({*states, *parts}, ["BoundBy"], _PROPERTIES)
 
 
@@ -243,7 +243,7 @@ def _add_command(units: Sequence[str], options: Sequence[str]) -> str:
 
 
 def _related(state: State, relations: Sequence[str]) -> list[str]:
-    return [name for relation in relations for name in systemd.names_in(state[relation])]
+    return [*systemd.names_in(state[relation]) for relation in relations]
 
 
 def _reachable_units(resources: Mapping[str, State], relations: Sequence[str]) -> Iterator[_RelatedUnit]:

@@ -27,4 +27,4 @@ def fence_of(service: ManagedService, definition: Definition) -> Fencing:
 
 def shared_files(service: ManagedService) -> list[str]:
     """Return the paths of the unit files of all fences. These files are shared between services."""
-    return [path for fence in fences_of(service).values() for path in fence.shared_files()]
+    return [*fence.shared_files() for fence in fences_of(service).values()]

@@ -76,7 +76,7 @@ def _modification_times() -> dict[str, float]:
 
 def docker_processes() -> set[int]:
     """Return the processes of all Docker containers, even if the daemon is down."""
-    ids = {name for folder in _DOCKER_FOLDERS for name in glob("*", root_dir=folder)}
+    ids = {*glob("*", root_dir=folder) for folder in _DOCKER_FOLDERS}
     root = cgroup.mount()
     if not ids or root is None:
         return set()

@@ -63,7 +63,7 @@ class Resources:
 
     @property
     def names(self) -> list[str]:
-        return [name for stage in self.stages for name in stage]
+        return [*stage for stage in self.stages]
 
     def look(self) -> dict[str, State]:
         """Return the state of each unit, including newly discovered followers. Raises Unfit."""

@@ -19,7 +19,7 @@ _BOOT_TARGETS = ("multi-user.target", "graphical.target", "default.target")
 
 def direct_starters(definition: Definition, states: Mapping[str, State]) -> tuple[str, ...]:
     """Return the units that pull in or trigger a service, given the states of all units that move with it."""
-    starters = {name for unit in definition.servers for name in _starters_of(states[unit])}
+    starters = {*_starters_of(states[unit]) for unit in definition.servers}
     stopped = {name for name, state in states.items() if is_down(state)}
     return tuple(sorted(starters - stopped - set(definition.units)))
 

@@ -283,7 +283,7 @@ def _handle_failure(
     request = ResourceRequest(ResourceGoal.RUN, crashed=unit, looks_again=True)
     if unit not in progress.marks:
         leaders = [leader for leader in progress.marks if is_up(snapshot.states[leader])]
-        missing = [start for leader in leaders for start in _missing_followers(leader, snapshot)]
+        missing = [*_missing_followers(leader, snapshot) for leader in leaders]
         return StartStep(progress, request._replace(starts=tuple(missing)), warning=warning)
     stage = Stage.CRASHED if snapshot.has_crashed(unit) else Stage.DUE
     return StartStep(progress.marked(unit, stage, facts.now_s), request, warning=warning)

@@ -98,8 +98,8 @@ def _find_conflict(interface: int, addresses: list[Address], holder: _OtherHolde
     answers = ethernet.who_has([*own_ips, *holder_ips, *(address.ip for address in addresses)], interface)
     logger.debug("replies on interface %d: %s; holder: %s", interface, dict(answers), holder)
     # Some routers, as in clouds, answer for any address, and so for this machine's too.
-    proxies = {hardware for ip in own_ips for hardware in answers[ip]}
-    holder_interfaces = {hardware for ip in holder_ips for hardware in answers[ip]}
+    proxies = {*answers[ip] for ip in own_ips}
+    holder_interfaces = {*answers[ip] for ip in holder_ips}
     for address in addresses:
         others = answers[address.ip] - proxies
         if others & holder_interfaces:

@@ -99,7 +99,7 @@ def check_node(definition: Definition, states: Mapping[str, State], state_dir: s
 
 def _check_parts_are_free(service: ManagedService, states: Mapping[str, State]) -> None:
     """Raise BadInput if a unit would belong to two services, whose drop-ins would have the same path."""
-    parts = [part for state in states.values() for part in parts_of(state)]
+    parts = [*parts_of(state) for state in states.values()]
     others = [other for other in ManagedService.all() if other != service]
     for unit in (*states, *parts):
         drop_in = read(f"{systemd.FOLDER}/{unit}.d/{DROP_IN}")

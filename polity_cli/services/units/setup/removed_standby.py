@@ -74,7 +74,7 @@ def name_of(removed: Definition) -> str:
 
 def paths_of(role: str) -> list[str]:
     """Return the paths of the guards that this role has left."""
-    return [path for guards in all_guards() if guards.definition.role == role for path in guards.paths]
+    return [*guards.paths for guards in all_guards() if guards.definition.role == role]
 
 
 def plan(service: ManagedService, command: SupervisorCommand) -> FileChanges:

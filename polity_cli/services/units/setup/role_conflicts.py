@@ -119,7 +119,7 @@ def _is_recorded_as_service(session: Session, role: str, deadline: Deadline) -> 
 def check_units(definition: Definition, services: Mapping[str, Mapping[str, WorkReport]]) -> None:
     """Raise BadInput if one of these services has one of the definition's service units."""
     for role, works in services.items():
-        members = {member for work in works.values() for member in work.members}
+        members = {*work.members for work in works.values()}
         if shared := [unit for unit in definition.services if unit in members]:
             nodes = [node for node, work in works.items() if set(shared).intersection(work.members)]
             raise BadInput(

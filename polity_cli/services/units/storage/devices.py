@@ -59,7 +59,7 @@ def disks_below(definition: Definition, sources: Sequence[str]) -> list[str]:
             result.append(name)
         elif not (layers and _LAYER_DEVICE_PATH.fullmatch(source)):
             result += _devices_below_inactive(source)
-    return sorted({disk for name in result for disk in _lowest_devices(name)})
+    return sorted({*_lowest_devices(name) for name in result})
 
 
 def _layers_of(definition: Definition) -> list[Layer]:

@@ -171,4 +171,4 @@ def activity(name: str, state: State) -> str:
 
 
 def related(state: State, *relations: str) -> list[str]:
-    return sorted({name for relation in relations for name in systemd.names_in(state[relation])})
+    return sorted({*systemd.names_in(state[relation]) for relation in relations})

@@ -187,7 +187,7 @@ def _other_mounts_of_device(unit: str, resources: Mapping[str, State]) -> Iterat
     """Yield a problem for each other mount that a stop would unmount too, such as a btrfs subvolume."""
     mount = Mount.of(unit)
     points = set(mount.points_of_device())
-    managed = {name for service in ManagedService.all() for name in service.definition().mounts}
+    managed = {*service.definition().mounts for service in ManagedService.all()}
     for name in managed - resources.keys():
         with suppress(Unfit):  # a missing unit is reported by the service that it belongs to
             other = Mount.of(name)

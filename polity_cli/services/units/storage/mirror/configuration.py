@@ -82,7 +82,7 @@ def write_fallback(device: str, resource: str) -> str:
     """
     main_file = os.path.realpath(next(filter(os.path.exists, MAIN_FILES), MAIN_FILES[-1]))
     statements = list(_top_level_statements(main_file))
-    included = [path for statement in statements for path in _included_by(statement, main_file)]
+    included = [*_included_by(statement, main_file) for statement in statements]
     own_file = _own_file([main_file, *included], device, resource)
     needed = {own_file, *filter(_has_shared_settings, included)}
     lines = []
@@ -111,7 +111,7 @@ def _own_file(paths: list[str], device: str, resource: str) -> str:
         candidates = [path for path in paths if resource in _resources_in(path)]
     else:
         candidates = [path for path in paths if _mentions(path, device)]
-    names = {name for path in candidates for name in _resources_in(path)}
+    names = {*_resources_in(path) for path in candidates}
     if len(candidates) > 1 and len(names) == 1:  # a fresh copy of r0.res still defines r0
         candidates = [path for path in candidates if _is_named_after_resource(path)]
     if len(candidates) != 1:

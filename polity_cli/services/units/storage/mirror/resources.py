@@ -78,7 +78,7 @@ def devices_below(source: str) -> list[str]:
     if name.startswith("drbd"):
         return [f"/dev/{name}"]
     parts = devices.parts_of(name) if name else []
-    return [device for part in parts for device in devices_below(f"/dev/{part}")]
+    return [*devices_below(f"/dev/{part}") for part in parts]
 
 
 def find(device: str) -> Resource:
