@@ -11,7 +11,7 @@ from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse, uses_in
 from polity_cli.core.operations.drains import check_unreserved, drained, seems_drained
-from polity_cli.core.operations.holder_kinds import belongs_to_runs, may_be_elected
+from polity_cli.core.operations.holder_kinds import is_for_service_or_job, may_be_elected
 from polity_cli.core.operations.holder_notes import add_holder_note
 from polity_cli.core.operations.library_errors import library_errors
 from polity_cli.core.operations.seats import Seat, Seating, all_held, seat_name
@@ -175,7 +175,7 @@ class FakeRun:
             if self._may_take(seat) and not any(
                 run._may_take(seat) for run in blocks.waiting[: blocks.waiting.index(self)]
             ):
-                is_elected = may_be_elected(seat.tenure) and not belongs_to_runs(recorded, seat.tenure)
+                is_elected = may_be_elected(seat.tenure) and not is_for_service_or_job(recorded, seat.tenure)
                 if is_elected and spec.would_end_election:
                     raise elected_here_error(seat.role, seat.tenure)
                 blocks.waiting.remove(self)

@@ -187,6 +187,11 @@ class Tenure(NamedTuple):
         return self.holder is not None and self.claim_before == self.claim and not self.is_rescued
 
     @property
+    def is_transferred_from_run(self) -> bool:
+        """True if a transfer took the role from a holder that needed a process."""
+        return self.is_transferred and kind_of_claim(self.after[ID_BYTES:]).needs_process
+
+    @property
     def is_leaderless(self) -> bool:
         """True for the vacancy of an elected role. Unlike that of a lock or a job, it may be a problem."""
         was_run = (

@@ -14,7 +14,7 @@ from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.direct_reads import read_directly
 from polity_cli.core.operations.drains import drained, is_drained
-from polity_cli.core.operations.holder_kinds import is_rescued_run
+from polity_cli.core.operations.holder_kinds import only_run_may_replace
 from polity_cli.core.operations.seats import split_seat
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum, OutcomeUnknown
@@ -149,8 +149,7 @@ def why_protected(session: Session, seat: str, old: Tenure, deadline: Callable[[
         return "its service is pinned or may still be running; see `polity status`"
     if old.kind.forbids_take_over:
         return f"a lock holds it, whose command may still be running; {manual_release_hint(seat, old)}"
-    # The role's use may be out of date, so it counts only if the tenure cannot tell.
-    if old.kind.needs_process or is_rescued_run(session, role, old, deadline()):
+    if only_run_may_replace(session, role, old, deadline()):
         return (
             "a lock, a job or a service holds it, and only another of those can replace it. If "
             f"{old.holder} is permanently down, release the role with `{recall_command(seat, old)}`"

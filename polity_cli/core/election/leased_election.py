@@ -22,7 +22,7 @@ from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.take_over import TakeOver, turn_s
 from polity_cli.core.election.timing import HEAD_START_S
 from polity_cli.core.operations import own_voter, uses
-from polity_cli.core.operations.holder_kinds import is_term_of_run, must_keep_asking
+from polity_cli.core.operations.holder_kinds import must_keep_asking, was_acquired_by_run
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum
 from polity_cli.hints import WAIT_LONGER
@@ -132,7 +132,7 @@ class LeasedElection(TakeOver):
             is_renewal = leases.seems_leased(session, seat, won.tenure)
             if is_renewal and records.is_in_force(own_voter.confirmed(session, self._use.name(role))):
                 return
-            if is_term_of_run(session, seat, won.tenure, deadline):
+            if was_acquired_by_run(session, seat, won.tenure, deadline):
                 return
         # If the holders of all seats updated the record, different options would change it on every run.
         use = uses.record_election(session, role, self._use, deadline, updates=seat == role)

@@ -27,36 +27,46 @@ def may_expire(tenure: Tenure) -> bool:
     return tenure.kind.expires or tenure.has_used_slot
 
 
-def may_be_held_by_run(tenure: Tenure) -> bool:
-    """Return whether the tenure itself points to a run without --keep."""
+def may_end_with_process(tenure: Tenure) -> bool:
+    """Like `ends_with_process`, but without a query, and therefore also True for an election with a slot."""
     return tenure.kind.needs_process or tenure.has_used_slot
 
 
-def is_held_by_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a run without --keep has this tenure. An election can have a slot, but no such lease."""
+def ends_with_process(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a run without --keep has this tenure, and so releases the seat when it ends."""
     if tenure.kind.needs_process:
         return True
     leases = session.leases.latest(seat, deadline=deadline) if tenure.has_used_slot else []
     return any(lease.term == tenure.term or lease.older_s for lease in leases)
 
 
-def is_term_of_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a run has this tenure, or has kept it."""
-    return may_be_held_by_run(tenure) or has_run_command(session, seat, [tenure.term], deadline)
+def is_kept_lock(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a tenure that does not end with a process is from a run with --keep, not an election."""
+    return _has_had_lease(session, seat, [tenure.term], deadline)
 
 
-def has_run_command(session: Session, seat: str, terms: Sequence[int], deadline: Deadline) -> bool:
+def _has_had_lease(session: Session, seat: str, terms: Sequence[int], deadline: Deadline) -> bool:
     """Return whether a run has had one of these terms. With --keep it leaves no mark, but a lease."""
     return any(lease.term in terms for lease in session.leases.latest(seat, deadline=deadline))
 
 
-def may_await_first_lease(session: Session, seat: str, held: Tenure, deadline: Deadline) -> bool:
+def was_acquired_by_run(session: Session, seat: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a run has this tenure, or has kept it."""
+    return may_end_with_process(tenure) or is_kept_lock(session, seat, tenure, deadline)
+
+
+def may_be_starting_command(session: Session, seat: str, held: Tenure, deadline: Deadline) -> bool:
     """Return whether this may be a new run with --keep: only an earlier term of the seat has had a lease."""
     return 0 < max(lease.term for lease in session.leases.latest(seat, deadline=deadline)) < held.term
 
 
-def is_rescued_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
-    """Return whether a job or a service held the role before a rescue erased its mark."""
+def only_run_may_replace(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
+    """Return whether a lock, a job or a service holds the role, so that no election may take it over.
+
+    The role's use may be out of date, so it counts only if a rescue has erased the tenure's mark.
+    """
+    if tenure.kind.needs_process:
+        return True
     use = uses.read(session, role, deadline, trust_ledger=False) if tenure.is_rescued else None
     return use is not None and use.needs_runs
 
@@ -65,7 +75,7 @@ def may_be_elected(tenure: Tenure) -> bool:
     """Return whether the tenure itself allows for an election. A transfer from a run does not."""
     match tenure.kind:
         case HolderKind.UNMARKED:
-            return not (tenure.is_transferred and kind_of_claim(tenure.after[ID_BYTES:]).needs_process)
+            return not tenure.is_transferred_from_run
         case HolderKind.LEASED | HolderKind.NO_TAKE_OVER:
             return False
         case HolderKind.NONE | HolderKind.PINNED | HolderKind.GRANTED:
@@ -75,12 +85,12 @@ def may_be_elected(tenure: Tenure) -> bool:
 def is_held_by_election(session: Session, role: str, seat: str, held: Tenure, deadline: Deadline) -> bool:
     """Return whether a seat of `role` is held through an election, and not for a run."""
     terms = [held.term, held.term - 2] if held.is_transferred else [held.term]  # a transfer skips a term
-    if not may_be_elected(held) or has_run_command(session, seat, terms, deadline):
+    if not may_be_elected(held) or _has_had_lease(session, seat, terms, deadline):
         return False
-    return not belongs_to_runs(uses.read(session, role, deadline, trust_ledger=False), held)
+    return not is_for_service_or_job(uses.read(session, role, deadline, trust_ledger=False), held)
 
 
-def belongs_to_runs(use: RoleUse | None, held: Tenure) -> bool:
+def is_for_service_or_job(use: RoleUse | None, held: Tenure) -> bool:
     """Return whether a role is for a service or a job, which a stray election must not stop for good.
 
     A job counts only after its first slot, because nodes that lose to an elected holder record it too.
@@ -91,7 +101,7 @@ def belongs_to_runs(use: RoleUse | None, held: Tenure) -> bool:
 def must_keep_asking(session: Session, role: str, seat: str, held: Tenure, deadline: Deadline) -> bool:
     """Return whether a seat of `role` is held by an election with a lease. A kept or halted lock is not."""
     is_recorded = uses.is_election(session, session.name_of(role, deadline=deadline), deadline)
-    return is_recorded and not is_term_of_run(session, seat, held, deadline)
+    return is_recorded and not was_acquired_by_run(session, seat, held, deadline)
 
 
 def was_won_by_failover(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:

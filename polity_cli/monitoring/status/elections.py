@@ -11,7 +11,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.election import leases
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.holder_kinds import is_term_of_run
+from polity_cli.core.operations.holder_kinds import is_kept_lock
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum
 from polity_cli.monitoring.status.kinds import ProblemKind
@@ -68,13 +68,13 @@ class ElectedRoles:
                 if not finding.election_fault and holder in silent and holder in ports:
                     finding = _SeatCheck(ProblemKind.HOLDER_SILENT, finding.lease, ports[holder])
                 if finding.election_fault and seat.is_held:
-                    self._is_kept[key] = is_term_of_run(session, *key, deadline)
+                    self._is_kept[key] = is_kept_lock(session, *key, deadline)
                 self._findings[key] = finding
             # This changes only a hint, so it comes last, and a node with many roles delays the status little.
             deadline = deadline.within(ANSWER_S)
             for key, (_, seat) in checked.items():
                 if seat.gone and key not in self._is_kept:
-                    self._is_kept[key] = is_term_of_run(session, *key, deadline)
+                    self._is_kept[key] = is_kept_lock(session, *key, deadline)
         return [facts._replace(seats=list(map(self._with_finding, facts.seats))) for facts in roles]
 
     def _with_finding(self, seat: SeatFacts) -> SeatFacts:

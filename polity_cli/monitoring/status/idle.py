@@ -12,7 +12,7 @@ from polity_cli.core.client.session import TENURES, Session
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, merged
 from polity_cli.core.consensus.tenure import HolderKind, Tenure
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.holder_kinds import may_be_held_by_run, was_transferred_from_run
+from polity_cli.core.operations.holder_kinds import may_end_with_process, was_transferred_from_run
 from polity_cli.errors import NoQuorum
 from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.roles.run.takeover import lease_is_over
@@ -98,7 +98,7 @@ class IdleRoles:
     def _may_be_idle(self, role: str, tenure: Tenure) -> bool:
         if tenure.kind is HolderKind.NONE:
             return False
-        return role in self._services or may_be_held_by_run(tenure) or tenure.is_transferred
+        return role in self._services or may_end_with_process(tenure) or tenure.is_transferred
 
     def _find_possibly_idle(self, session: Session, deadline: Deadline) -> dict[_IdleCandidate, IdleCause]:
         """Forget the roles that are no longer idle, and return those that seem newly idle."""
@@ -132,7 +132,7 @@ class IdleRoles:
         own_lease = own_voter.running_lease(session, role)
         if own_lease and own_lease.term == tenure.term:
             return None
-        if not (may_be_held_by_run(tenure) or self._expects_run(session, held, deadline)):
+        if not (may_end_with_process(tenure) or self._expects_run(session, held, deadline)):
             return None
         leases = session.leases.latest(role, deadline=deadline)
         may_run = any(lease.left_s or lease.older_s for lease in leases)

@@ -13,7 +13,7 @@ from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.messages import Leased
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
-from polity_cli.core.operations.holder_kinds import may_be_held_by_run
+from polity_cli.core.operations.holder_kinds import may_end_with_process
 from polity_cli.core.wire.report import Origin, WorkReport
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.view.view import View
@@ -129,7 +129,7 @@ class RoleFacts(NamedTuple):
 
     def is_elected(self, seat: SeatFacts) -> bool:
         """Return whether a seat is held without a process: after an election, or as a kept lock."""
-        return self.may_be_elected and seat.is_held and not may_be_held_by_run(seat.tenure)
+        return self.may_be_elected and seat.is_held and not may_end_with_process(seat.tenure)
 
     @property
     def origin(self) -> str:

@@ -19,7 +19,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import is_lock, lock_of
 from polity_cli.core.operations.active_roles import read_active
-from polity_cli.core.operations.holder_kinds import is_held_by_run, work_of_holder
+from polity_cli.core.operations.holder_kinds import ends_with_process, work_of_holder
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import StillWorking
 from polity_cli.monitoring.view.objections import Concern, Objection, objections
@@ -323,4 +323,4 @@ def _why_waiting(objection: Objection) -> str:
 
 
 def _is_held_by_process(session: Session, role: str, tenure: Tenure, kind: Kind | None) -> bool:
-    return kind is Kind.SERVICE or is_held_by_run(session, role, tenure, operation_deadline())
+    return kind is Kind.SERVICE or ends_with_process(session, role, tenure, operation_deadline())

@@ -3,7 +3,7 @@
 from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.operations.holder_kinds import may_await_first_lease
+from polity_cli.core.operations.holder_kinds import may_be_starting_command
 from polity_cli.roles.run.handover import wait_for_runs
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 from polity_cli.system.clock import Deadline
@@ -39,7 +39,7 @@ class KeptRoles:
     def may_run_command(self, session: Session, seat: str, held: Tenure) -> bool:
         """Return whether a command is running in this tenure, or may be about to. Raises PolityError."""
         # Read this first. Otherwise a lease that is recorded between the two reads would look finished.
-        may_start = may_await_first_lease(session, seat, held, operation_deadline())
+        may_start = may_be_starting_command(session, seat, held, operation_deadline())
         key = seat, held.term
         if has_command(session, seat, held):
             self._deadlines.pop(key, None)  # it may be the previous holder's, for which the new one waits

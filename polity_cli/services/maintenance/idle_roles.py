@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.operations.holder_kinds import has_run_command
+from polity_cli.core.operations.holder_kinds import is_kept_lock
 from polity_cli.errors import StillWorking
 from polity_cli.hints import Hint
 from polity_cli.services.maintenance.retry_loop import operation_deadline
@@ -23,7 +23,7 @@ def refuse_idle_roles(session: Session, node: str, roles: Iterable[str], subject
     for role in roles:
         tenure = session.tenure_of(role, deadline=operation_deadline())
         if tenure.holder == node:
-            is_lock = has_run_command(session, role, [tenure.term], operation_deadline())
+            is_lock = is_kept_lock(session, role, tenure, operation_deadline())
             (locks if is_lock else elected).append(role)
     causes = []
     if elected:

@@ -19,7 +19,7 @@ from polity_cli.core.consensus.tenure import MAX_ROLE_BYTES, MAX_SEATS, PAUSED, 
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.drains import check_unreserved
-from polity_cli.core.operations.holder_kinds import is_held_by_election, is_held_by_run, work_of_holder
+from polity_cli.core.operations.holder_kinds import ends_with_process, is_held_by_election, work_of_holder
 from polity_cli.core.operations.seats import check_seats, read_seats, seat_name
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import BadInput, ElectionAborted, Pinned, PolityError, StillWorking
@@ -257,7 +257,7 @@ class Pause:
 
     def _job_or_lock(self, session: Session, seat: str, held: Tenure) -> Obstacle | None:
         """Return an obstacle if the holder runs a job or a lock, rather than a service or nothing at all."""
-        has_run = is_held_by_run(session, seat, held, operation_deadline())
+        has_run = ends_with_process(session, seat, held, operation_deadline())
         if not (has_run or self._kept_roles.may_run_command(session, seat, held)):
             return None
         text = f"{seat} is not paused: it is still running on {held.holder}"

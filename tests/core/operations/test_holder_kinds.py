@@ -10,7 +10,7 @@ from polity_cli.core.consensus.history import HOLDER_GONE, LEASE_OVER
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, HolderKind, marked_claim
 from polity_cli.core.operations.holder_kinds import (
     may_be_elected,
-    may_be_held_by_run,
+    may_end_with_process,
     may_expire,
     was_moved_on_request,
 )
@@ -75,7 +75,7 @@ def test_the_ledgers_index_agrees_about_the_vacancy_after_each_kind(kind):
     ],
 )
 def test_what_a_tenure_shows_by_itself(tenure, answers):
-    assert (may_expire(tenure), may_be_held_by_run(tenure), may_be_elected(tenure)) == answers
+    assert (may_expire(tenure), may_end_with_process(tenure), may_be_elected(tenure)) == answers
 
 
 @pytest.mark.parametrize(

@@ -110,7 +110,7 @@ def any_holder_has_to_keep_asking(patch):
 
 @bug(LeasedElections("E20", cron.the_holder_needs_no_lease))
 def a_kept_lock_has_to_keep_asking(patch):
-    patch.setattr(holder_kinds, "is_term_of_run", lambda *_: False)
+    patch.setattr(holder_kinds, "was_acquired_by_run", lambda *_: False)
 
 
 @bug(LeasedElections("E21", cron.serf_loses_the_holder))

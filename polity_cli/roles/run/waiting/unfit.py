@@ -4,10 +4,9 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.ballot import ID_BYTES
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.places import RoleQueue, UnfitNote
-from polity_cli.core.consensus.tenure import Tenure, kind_of_claim
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_kinds import was_moved_on_request
 from polity_cli.core.operations.seats import seat_names
 from polity_cli.core.operations.waiters import has_local_queues, queue_of
@@ -142,7 +141,7 @@ def _transferred_here(session: Session, seat: str, deadline: Deadline, *, needs_
         return tenure
     if not tenure.is_transferred:
         return None
-    if not (needs_run or kind_of_claim(tenure.after[ID_BYTES:]).needs_process):
+    if not (needs_run or tenure.is_transferred_from_run):
         return None
     if tenure.kind.expires and not was_moved_on_request(session, seat, tenure, deadline):
         return None  # Another run on this node may have won it, and still be waiting for its lease.
