@@ -87,6 +87,11 @@ def wait_for_runs(
     return Wait() if is_of_preceding_tenure else Wait(older_s)
 
 
+def has_running_command(session: Session, role: str, held: Tenure, deadline: Deadline) -> bool:
+    """Return whether a command may be running in `held`, even with --keep. Raises NoQuorum, SerfError."""
+    return wait_for_runs(session, role, held.emptied(b""), ended_up_to=0, deadline=deadline).left_s > 0
+
+
 def has_other_local_run(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> bool:
     """Return whether another run may be running a command in `tenure`, which this node already holds.
 

@@ -27,12 +27,13 @@ from polity_cli.monitoring.view.policy import Operation, Ruling, ruling
 from polity_cli.monitoring.view.reader import read_view
 from polity_cli.monitoring.view.view import View
 from polity_cli.roles.run import reasons
+from polity_cli.roles.run.handover import has_running_command
 from polity_cli.roles.run.takeover import FIRST_LEASE_S, DeadRunDetector
 from polity_cli.roles.run.work_lock import node_with_work, strays
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
-from polity_cli.services.maintenance.holders import describe_gone_holder, has_command
+from polity_cli.services.maintenance.holders import describe_gone_holder
 from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
@@ -202,7 +203,7 @@ class Evacuation:
                 if isinstance(result, RoleRecalled):
                     return Obstacle(f"{result.role} is moving off {self._node}")
                 deferred[role] = result
-            elif has_command(session, role, tenure):
+            elif has_running_command(session, role, tenure, operation_deadline()):
                 deferred[role] = _wait_for_lock(session, tenure)
             else:
                 elected.append(role)
@@ -302,7 +303,7 @@ def elected_roles(
             continue
         if not (
             _is_held_by_process(session, role, tenure, view.kind_of(role))
-            or has_command(session, role, tenure)
+            or has_running_command(session, role, tenure, operation_deadline())
         ):
             elected.append(role)
     return elected

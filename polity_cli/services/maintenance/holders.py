@@ -4,7 +4,7 @@ from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_kinds import may_be_starting_command
-from polity_cli.roles.run.handover import wait_for_runs
+from polity_cli.roles.run.handover import has_running_command
 from polity_cli.services.maintenance.retry_loop import operation_deadline
 from polity_cli.system.clock import Deadline
 
@@ -18,12 +18,6 @@ def describe_gone_holder(session: Session, held: Tenure) -> str:
     if gone and held.kind.forbids_take_over:
         return f"{held.holder} holds it{gone}, but this lock does not fail over (see `polity status`)"
     return gone and f"{held.holder} holds it{gone}, but its lease has not expired yet"
-
-
-def has_command(session: Session, seat: str, held: Tenure) -> bool:
-    """Return whether a command is running in a tenure that does not expire, as with --keep."""
-    successor = held.emptied(b"")
-    return wait_for_runs(session, seat, successor, ended_up_to=0, deadline=operation_deadline()).left_s > 0
 
 
 class KeptRoles:
@@ -41,7 +35,7 @@ class KeptRoles:
         # Read this first. Otherwise a lease that is recorded between the two reads would look finished.
         may_start = may_be_starting_command(session, seat, held, operation_deadline())
         key = seat, held.term
-        if has_command(session, seat, held):
+        if has_running_command(session, seat, held, operation_deadline()):
             self._deadlines.pop(key, None)  # it may be the previous holder's, for which the new one waits
             return True
         return may_start and self._deadlines.setdefault(key, Deadline(_FIRST_LEASE_S)).left_s() > 0

@@ -428,7 +428,7 @@ def a_pause_takes_a_lock_for_a_service(patch: Patch) -> None:
 
 @bug("K", contended_lock(pause_of(LOCK, 4.0), keep=True))
 def a_pause_takes_a_kept_lock_for_an_elected_role(patch: Patch) -> None:
-    patch.setattr(holders, "has_command", lambda *_: False)
+    patch.setattr(holders, "has_running_command", lambda *_: False)
 
 
 @bug(
