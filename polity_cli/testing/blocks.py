@@ -6,6 +6,7 @@ from typing import Any, Self, cast, override
 
 from polity_cli.core.client.explain import error_of, paused, slot_taken
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.endings import NOT_STARTED, UNCONFIRMED
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.operation import Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
@@ -19,8 +20,7 @@ from polity_cli.errors import Busy, ElectionAborted, NoQuorum, PolityError, Role
 from polity_cli.library.hold import Hold
 from polity_cli.roles.run.conflicts import already_running_error, elected_here_error
 from polity_cli.roles.run.held_role import HeldRole
-from polity_cli.roles.run.holder import UNCONFIRMED
-from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS
+from polity_cli.roles.run.reasons import RUN_STARTS
 from polity_cli.roles.run.slots.runs import slot_paused_error
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, slot_name
 from polity_cli.roles.run.use import record_use, recorded_as_election, use_of

@@ -14,7 +14,8 @@ import pytest
 
 from polity_cli import LostElection
 from polity_cli.core.client.ledger_reader import LedgerReader
-from polity_cli.core.consensus.history import HOLDER_GONE, entry_of
+from polity_cli.core.consensus.endings import HOLDER_GONE
+from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations.holder_notes import given_reason, note_in_ledger
 from polity_cli.core.operations.user_reasons import user_reason

@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.core.consensus.endings import ending_of
 from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import NotFit
 from polity_cli.jobs.definitions.definition import JobDefinition
@@ -14,7 +15,6 @@ from polity_cli.jobs.running import with_service
 from polity_cli.jobs.running.service_command import ServiceCommand
 from polity_cli.jobs.schedulers.choice import TIMERS, StoredJob
 from polity_cli.roles.run.holding.runner import SupervisedCommand
-from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.spec import Bounds, CommandSpec, RunSpec
 from polity_cli.roles.run.work import Ended
 from tests.proofs.simulator.source import replace_source

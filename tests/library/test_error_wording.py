@@ -31,6 +31,7 @@ ONLY_COMMANDS = {
     "core/client/explain.py:manual_release_hint": "the holder of such a lock is always a command",
     "roles/run/releasing/release.py:after_work": "only a command leaves survivors",
     "core/client/local.py:open_ledger": "for --cached",
+    "core/consensus/endings.py": "the reasons in a role's log are protocol",
     "core/operations/user_reasons.py": "the reasons in a role's log are protocol",
     "core/consensus/history.py:": "the reasons in a role's log are protocol",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",

@@ -207,7 +207,12 @@ def test_shell_quoting_is_as_pure_as_the_rules_that_use_it():
 
 def test_the_holder_has_no_clock_and_no_input_or_output():
     modules = set(imports_of(PACKAGE / "roles" / "run" / "holder.py"))
-    records = {"polity_cli.core.consensus.tenure", "polity_cli.errors", "polity_cli.roles.run.spec"}
+    records = {
+        "polity_cli.core.consensus.endings",
+        "polity_cli.core.consensus.tenure",
+        "polity_cli.errors",
+        "polity_cli.roles.run.spec",
+    }
     assert modules - PURE - records == {"logging"}, "only for the numbers of its levels"
 
 

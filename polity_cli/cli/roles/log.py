@@ -13,21 +13,13 @@ from polity_cli.cli.common.terminal import printable
 from polity_cli.cli.roles.blocked import note_on_block
 from polity_cli.core.client.explain import never_held
 from polity_cli.core.client.local import known_history
+from polity_cli.core.consensus.endings import CHANGED, LEFT_HELD, NOT_STARTED, REMOVED
 from polity_cli.core.consensus.history import HistoryEntry, missing
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.core.operations.user_reasons import split_requester
 from polity_cli.monitoring.status.role_log import LoggedMove, RoleLog, move_of, read_log
 from polity_cli.monitoring.status.work_events import WorkEvent, work_events
-from polity_cli.roles.run.reasons import (
-    CHANGED,
-    CLOSED,
-    FORMER_RUN_STARTS,
-    LEFT_HELD,
-    NOT_STARTED,
-    REMOVED,
-    RUN_STARTS,
-    WHY_LEFT_HELD,
-)
+from polity_cli.roles.run.reasons import CLOSED, FORMER_RUN_STARTS, RUN_STARTS, WHY_LEFT_HELD
 from polity_cli.roles.run.slots.attempts import split_attempt
 from polity_cli.roles.run.slots.slot_user import SlotUser, split_note
 from polity_cli.system.clock import utc

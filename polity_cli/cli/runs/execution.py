@@ -23,7 +23,6 @@ from polity_cli.roles.run.command_runs import (
 )
 from polity_cli.roles.run.frontend import not_started
 from polity_cli.roles.run.holding.runner import SupervisedCommand
-from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.slots.cron import warnings_about
 from polity_cli.roles.run.slots.retries import Attempts, described
 from polity_cli.roles.run.slots.runs import SlotPaused
@@ -93,7 +92,7 @@ def _build_report(
     if runs.started is not None:
         run = runs.started.run
         outcome = result_of(runs.started.ended).outcome
-        cause = ending_of(runs.started.ended.reason).cause
+        cause = runs.started.ended.ending.cause
     held = None if run is None else run.held
     recorded = attempts.progress.runs if attempts else ()
     by_number = {slot_run.attempt: slot_run for slot_run in (*recorded, *runs.slot_runs)}

@@ -10,8 +10,8 @@ from contextlib import contextmanager, suppress
 from fcntl import F_GETFL, fcntl
 
 from polity_cli.cli.common import terminal
+from polity_cli.core.consensus.endings import Cause
 from polity_cli.errors import PolityError
-from polity_cli.roles.run.reasons import Cause
 from polity_cli.roles.run.slots.runs import SlotRun
 from polity_cli.system import files
 

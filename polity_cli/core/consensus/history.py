@@ -16,18 +16,11 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from polity_cli.core.consensus.ballot import ID_BYTES
+from polity_cli.core.consensus.endings import Cause, Ending, ending_of
 from polity_cli.core.consensus.tenure import NO_CLAIM, Tenure
 
 MAX_AT = 2**37
 """The latest time that can be saved, in the year 6325. A wrong clock may show anything."""
-UNHEALTHY = "unhealthy: "
-"""The prefix of the reason that `polity run` logs when its command fails its health checks."""
-ENDED_WITH = "the command ended with "
-"""The prefix of the reason that is logged when a command exits by itself. The exit code follows it."""
-HOLDER_GONE = "the holder was gone"
-"""The prefix of the reason that is logged when automatic failover takes or recalls a role."""
-LEASE_OVER = "the lease of {holder} was over"
-"""The reason that is logged when a holder is replaced because its lease has expired."""
 ELECTED_BY_AGENT = "succession"
 """The reason that is logged when automatic failover fills a vacant role."""
 _RECOVERED_S = 3600
@@ -55,6 +48,11 @@ class HistoryEntry(NamedTuple):
     at: int
     is_chosen: bool
     reason: str
+
+    @property
+    def ending(self) -> Ending:
+        """How the previous holder's run has ended, according to `reason`."""
+        return ending_of(self.reason)
 
     @property
     def skips_a_term(self) -> bool:
@@ -155,7 +153,7 @@ def unhealthy_streak(entries: Sequence[HistoryEntry]) -> list[HistoryEntry]:
             unhealthy_at = entry.at
         if unhealthy_at - entry.at > _RECOVERED_S:
             break
-        if entry.reason.startswith(UNHEALTHY):
+        if entry.ending.cause is Cause.UNHEALTHY:
             streak.append(entry)
             unhealthy_at = entry.at
         later = entry

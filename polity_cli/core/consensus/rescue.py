@@ -39,6 +39,7 @@ from typing import NamedTuple
 from polity_cli.core.consensus import history, horizon, uses
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.ballot import ZERO, Ballot
+from polity_cli.core.consensus.endings import ENDED_WITH
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.machine import Codec, Randomness
 from polity_cli.core.consensus.messages import Register
@@ -138,7 +139,7 @@ def job_log(logs: Iterable[Sequence[HistoryEntry]], register: Register) -> list[
         if entry.reason or entry.holder is not None or entry.begins_cluster:
             result.append(entry)
         elif code is not None:
-            result.append(entry._replace(reason=f"{history.ENDED_WITH}{code}"))
+            result.append(entry._replace(reason=f"{ENDED_WITH}{code}"))
     return result
 
 

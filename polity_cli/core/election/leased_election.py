@@ -10,7 +10,7 @@ from typing import override
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus import uses as records
-from polity_cli.core.consensus.history import LEASE_OVER
+from polity_cli.core.consensus.endings import LEASE_OVER
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse

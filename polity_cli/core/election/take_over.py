@@ -16,7 +16,7 @@ from contextlib import suppress
 from polity_cli.core.client.explain import gone_word
 from polity_cli.core.client.session import Session
 from polity_cli.core.client.sightings import has_won_within
-from polity_cli.core.consensus.history import HOLDER_GONE
+from polity_cli.core.consensus.endings import HOLDER_GONE
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.absences import PRESENT, AbsenceTimer

@@ -9,7 +9,8 @@ from collections.abc import Sequence
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.ballot import ID_BYTES
-from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE, LEASE_OVER, HistoryEntry
+from polity_cli.core.consensus.endings import HOLDER_GONE, LEASE_OVER
+from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HistoryEntry
 from polity_cli.core.consensus.tenure import HolderKind, Tenure, kind_of_claim
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import uses

@@ -31,7 +31,7 @@ RESERVED_PREFIXES = (
     "the watchdog of its command was killed",
     "unhealthy: ",
 )
-"""The start of each text that has a meaning in a role's log (`roles/run/reasons.py`).
+"""The start of each text that has a meaning in a role's log (`core/consensus/endings.py`).
 
 Never remove one, because stored logs have them.
 """

@@ -11,7 +11,8 @@ from typing import Any, NamedTuple
 from polity_cli.core.consensus import horizon, log_copy
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.ballot import FAST, Ballot
-from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry, entry_of, unhealthy_streak
+from polity_cli.core.consensus.endings import UNHEALTHY
+from polity_cli.core.consensus.history import HistoryEntry, entry_of, unhealthy_streak
 from polity_cli.core.consensus.messages import Register, RoleBallots
 from polity_cli.core.consensus.tenure import FORGOTTEN, MAX_TERM, VOTER_LIST, Tenure
 from polity_cli.core.voter import indexes

@@ -3,11 +3,11 @@
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import Cause
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.monitoring.status.changes import HolderChange
 from polity_cli.monitoring.status.interruptions import interruptions
 from polity_cli.monitoring.status.work import RoleFacts, SeatFacts
-from polity_cli.roles.run.reasons import Cause, ending_of
 
 
 class Failover(NamedTuple):
@@ -37,7 +37,7 @@ def take_overs(roles: Iterable[RoleFacts], changes: Iterable[HolderChange]) -> I
     for change in changes:
         if change.role in services or change.holder is None or change.holder == change.previous_holder:
             continue
-        if ending_of(change.reason).cause is Cause.HOLDER_GONE:
+        if change.cause is Cause.HOLDER_GONE:
             previous = change.previous_holder or "another node"
             yield Failover(
                 change.role, change.role, change.term, change.holder, previous, change.at, change.reason

@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterator, Mapping
 from math import inf
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import LEFT_HELD
 from polity_cli.monitoring.notify.all_clear import may_be_hidden, outcome_of
 from polity_cli.monitoring.notify.journal import DeliveryStage, Incident, IncidentKind, Journal
 from polity_cli.monitoring.notify.snapshot import Moment, Retries, StatusSnapshot, find_row, is_unsettled
@@ -20,7 +21,7 @@ from polity_cli.monitoring.notify.subjects import is_failed_job, subject_of, sub
 from polity_cli.monitoring.notify.takeovers import Failover
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.work import Level, Problem, ScheduledJob, Work
-from polity_cli.roles.run.reasons import LEFT_HELD, WHY_LEFT_HELD
+from polity_cli.roles.run.reasons import WHY_LEFT_HELD
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.roles.run.slots.runs import MAY_TAKE_S, SlotOutcome
 from polity_cli.system.clock import backoff_s

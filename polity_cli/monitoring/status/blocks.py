@@ -14,7 +14,7 @@ from typing import NamedTuple
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import PAUSED, kind_of_claim
 from polity_cli.monitoring.view.role_uses import HAND_OVER_S
-from polity_cli.roles.run.reasons import UNBLOCKED, ending_of
+from polity_cli.roles.run.reasons import UNBLOCKED
 
 
 class BlockedPeriod(NamedTuple):
@@ -89,4 +89,4 @@ def _has_prevented_start(period: _LockPeriod, later: Sequence[HistoryEntry]) -> 
         return True
     if any(entry.holder not in (None, PAUSED) for entry in later):  # that node had to wait
         return True
-    return not ending_of(later[0].reason).is_withdrawn  # a node that releases its role is alive
+    return not later[0].ending.is_withdrawn  # a node that releases its role is alive

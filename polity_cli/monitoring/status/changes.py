@@ -16,6 +16,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import is_mark
+from polity_cli.core.consensus.endings import Cause
 from polity_cli.core.consensus.history import HistoryEntry, merged, missing
 from polity_cli.core.consensus.slot import is_after, order_of
 from polity_cli.core.consensus.tenure import PAUSED, Tenure, kind_of_claim
@@ -23,7 +24,7 @@ from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.log_copy import own_log_store
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import NoQuorum
-from polity_cli.roles.run.reasons import RUN_STARTS, Cause, ending_of
+from polity_cli.roles.run.reasons import RUN_STARTS
 from polity_cli.roles.run.slots.runs import SlotOutcome, SlotRun, read_log, slot_runs, with_lease_expiry
 from polity_cli.roles.run.slots.slot_user import split_note
 from polity_cli.system.clock import DAY_S, Deadline, time, utc
@@ -68,10 +69,14 @@ class HolderChange(NamedTuple):
     at: int
     reason: str
     transferred: bool
+    cause: Cause
+    """Why the previous holder's run has ended."""
 
     def data(self) -> dict[str, object]:
         """Return the change as a JSON object."""
-        return {**self._asdict(), "at": utc(self.at)}
+        fields = {**self._asdict(), "at": utc(self.at)}
+        del fields["cause"]
+        return fields
 
 
 class RecentChanges:
@@ -271,7 +276,9 @@ class RecentChanges:
         log = log[:_LOG_ENTRY_LIMIT]
         keeps_history = role in self._services or any(entry.holder == PAUSED for entry in log)
         self._logs[role] = log if keeps_history else log[:1]
-        self._latest[role] = _change_at(role, log, 0)._replace(reason=_reason(log[0]))
+        self._latest[role] = _change_at(role, log, 0)._replace(
+            reason=_reason(log[0]), cause=log[0].ending.cause
+        )
         # An entry that was stored as a change may since have turned out to be a brief vacancy or a job's run.
         for entry in log:
             self._changes.pop((role, entry.term), None)
@@ -381,7 +388,7 @@ def _changes(role: str, log: Sequence[HistoryEntry]) -> Iterator[HolderChange]:
 def _is_start(log: Sequence[HistoryEntry], index: int) -> bool:
     """Return whether this entry only records the new term of a run that started on the existing holder."""
     entry = log[index]
-    if not entry.is_transfer or ending_of(_reason(entry)).cause is Cause.LEASE_OVER:
+    if not entry.is_transfer or entry.ending.cause is Cause.LEASE_OVER:
         return False
     if index + 1 < len(log):
         return log[index + 1].holder == entry.holder
@@ -396,11 +403,15 @@ def _change_at(role: str, log: Sequence[HistoryEntry], index: int) -> HolderChan
     entry = log[index]
     before = list(log[index + 1 : index + 3])
     reasons = [_reason(entry)]
+    cause = entry.ending.cause
     if before and entry.holder is not None and _is_brief_vacancy(log, index + 1):
-        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", _reason(before.pop(0))))
+        vacancy = before.pop(0)
+        reasons.insert(0, re.sub(r"^the (?=command )", "the previous ", _reason(vacancy)))
+        if _reason(vacancy):
+            cause = vacancy.ending.cause
     previous = before[0].holder if before else None
     reason = "; ".join(reason for reason in reasons if reason)
-    return HolderChange(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer)
+    return HolderChange(role, entry.term, entry.holder, previous, entry.at, reason, entry.is_transfer, cause)
 
 
 def _reason(entry: HistoryEntry) -> str:

@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import Cause, Ending
 from polity_cli.monitoring.status.work import SeatFacts
-from polity_cli.roles.run.reasons import Cause, Ending, ending_of
 
 _CRASHES = 3
 """This many consecutive crashes count as a crash loop."""
@@ -21,6 +21,7 @@ class PastRun(NamedTuple):
 
     node: str
     reason: str
+    ending: Ending
     lasted_s: float
     vacant_s: float
 
@@ -58,7 +59,13 @@ def _past_runs(seat: SeatFacts, now_s: float) -> Iterator[PastRun]:
         end = seat.log[index]
         next_start_at = seat.log[index - 1].at if index else now_s
         if start.holder is not None:
-            yield PastRun(start.holder, seat.reason_at(index), end.at - start.at, next_start_at - end.at)
+            yield PastRun(
+                start.holder,
+                seat.reason_at(index),
+                seat.ending_at(index),
+                end.at - start.at,
+                next_start_at - end.at,
+            )
 
 
 def _returns_to_a_node(seat: SeatFacts, standbys: Sequence[str], now_s: float) -> bool:
@@ -72,12 +79,12 @@ def _returns_to_a_node(seat: SeatFacts, standbys: Sequence[str], now_s: float) -
 
 
 def _has_failed_soon(run: PastRun) -> bool:
-    return ending_of(run.reason).is_failure and run.lasted_s <= _CRASH_WINDOW_S
+    return run.ending.is_failure and run.lasted_s <= _CRASH_WINDOW_S
 
 
 def _was_restarted(run: PastRun) -> bool:
     """Return whether the run quickly exited with status 0, and the next run started immediately."""
-    has_succeeded = ending_of(run.reason) == Ending(Cause.ENDED, 0)
+    has_succeeded = run.ending == Ending(Cause.ENDED, 0)
     return has_succeeded and run.lasted_s <= _STEADY_S and run.vacant_s <= _RESTART_S
 
 

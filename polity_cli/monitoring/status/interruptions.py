@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import Ending
 from polity_cli.core.consensus.history import HistoryEntry, missing
 from polity_cli.core.consensus.tenure import PAUSED
-from polity_cli.roles.run.reasons import Ending, ending_of
 
 
 class WorkInterruption(NamedTuple):
@@ -18,12 +18,9 @@ class WorkInterruption(NamedTuple):
     """The node that was running the service, or None if that term is missing from the log."""
     at: int
     reason: str
+    ending: Ending
     successor: HistoryEntry | None
     """The tenure in which the service resumed. None while the role is vacant, or if it was paused."""
-
-    @property
-    def ending(self) -> Ending:
-        return ending_of(self.reason)
 
 
 def interruptions(log: Sequence[HistoryEntry]) -> Iterator[WorkInterruption]:
@@ -31,9 +28,9 @@ def interruptions(log: Sequence[HistoryEntry]) -> Iterator[WorkInterruption]:
     for index in reversed(range(len(log) - 1)):
         end = log[index]
         before = log[index + 1]
-        if ending_of(end.reason).is_unplanned:
+        if end.ending.is_unplanned:
             node = None if missing([end, before]) else before.holder
-            yield WorkInterruption(node, end.at, end.reason, _first_holder(log[: index + 1]))
+            yield WorkInterruption(node, end.at, end.reason, end.ending, _first_holder(log[: index + 1]))
 
 
 def _first_holder(log: Sequence[HistoryEntry]) -> HistoryEntry | None:

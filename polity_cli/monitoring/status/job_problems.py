@@ -22,7 +22,6 @@ from polity_cli.monitoring.status.schedules import (
     schedules_of,
 )
 from polity_cli.monitoring.status.work import JobState, Level, Problem, Reported, RoleFacts, ScheduledJob
-from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.slots.attempts import split_attempt
 from polity_cli.roles.run.slots.cron import time_of
 from polity_cli.roles.run.slots.runs import (
@@ -106,7 +105,7 @@ def _state_of(facts: RoleFacts, run: SlotRun) -> JobState:
         return JobState.FAILED if run.exit_code else JobState.DONE
     # If the role is not recorded as a job, a recall may be its normal end. It is the only way to end a tenure
     # from the library's `elect(slot=)`.
-    if run.fate is SlotOutcome.CUT_OFF and not facts.use and ending_of(run.reason).is_withdrawn:
+    if run.fate is SlotOutcome.CUT_OFF and not facts.use and run.ending.is_withdrawn:
         return JobState.UNKNOWN
     return JobState(run.fate.value)
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import HistoryEntry, lacks_start
 from polity_cli.core.consensus.tenure import PAUSED, kind_of_claim
-from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS, ending_of
+from polity_cli.roles.run.reasons import FORMER_RUN_STARTS, RUN_STARTS
 from polity_cli.roles.run.slots.slot_user import split_note
 from polity_cli.system.clock import Deadline
 
@@ -70,7 +70,7 @@ def move_of(entry: HistoryEntry, earlier: HistoryEntry | None) -> LoggedMove | N
     reason, _ = split_note(entry.reason)
     if previous == entry.holder or reason in (RUN_STARTS, FORMER_RUN_STARTS):
         return None
-    if ending_of(reason).is_lost_lease:
+    if entry.ending.is_lost_lease:
         return LoggedMove.TAKE_OVER
     if not kind_of_claim(entry.claim).expires or (previous and entry.reason):  # a request has a reason
         return LoggedMove.TRANSFER

@@ -9,13 +9,13 @@ standbys.
 
 import re
 
-from polity_cli.core.consensus.history import UNHEALTHY
+from polity_cli.core.consensus.endings import UNHEALTHY, Cause
 from polity_cli.core.consensus.tenure import PAUSED
 from polity_cli.core.operations.reports import clear_command
 from polity_cli.core.wire.report import Origin, Phase, WorkReport
 from polity_cli.monitoring.status.work import RoleFacts, SeatFacts, few
 from polity_cli.monitoring.view.standbys import standbys
-from polity_cli.roles.run.reasons import Cause, cannot_run, ending_of
+from polity_cli.roles.run.reasons import cannot_run
 from polity_cli.system.shell import shell_line, shell_word
 
 _UNIT_FAILURE = re.compile(r"(\S+) (?:has ended|did not start): ")
@@ -123,7 +123,7 @@ def why_none_waits(facts: RoleFacts) -> str:
 
 def why_none_starts(facts: RoleFacts, seat: SeatFacts) -> str:
     """Return why a vacant seat stays vacant although nodes stand by."""
-    if ending_of(seat.reason_at(0)).cause is Cause.UNHEALTHY:
+    if seat.ending_at(0).cause is Cause.UNHEALTHY:
         return "its standbys will try again within a minute"
     output = "`journalctl -u 'polity-service@*'`" if facts.origin == Origin.TIE else "the program's output"
     return f"no standby is starting it: on {few(facts.waiting or ())}, check {output}"

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import Ending, ending_of
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.messages import Leased
 from polity_cli.core.consensus.tenure import Tenure
@@ -99,6 +100,10 @@ class SeatFacts(NamedTuple):
         if reason or code is None:
             return reason
         return ended_with(code)
+
+    def ending_at(self, index: int) -> Ending:
+        """Return how the run before an entry of the log has ended, according to `reason_at`."""
+        return ending_of(self.reason_at(index))
 
 
 class RoleFacts(NamedTuple):

@@ -16,6 +16,7 @@ from math import inf
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.reports import read_reports
@@ -28,7 +29,7 @@ from polity_cli.monitoring.status.role_log import RoleLog
 from polity_cli.roles.run import pins, reasons
 from polity_cli.system.clock import Deadline, time
 
-_SHOWN_REASONS = (reasons.WORK_KILLED, reasons.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
+_SHOWN_REASONS = (reasons.WORK_KILLED, endings.CHANGED, reasons.UNBLOCKED, pins.PIN, pins.UNPIN)
 _CLOCK_ERROR_S = 1
 _LOST_QUORUM = "stopped the service, because this node could not reach a quorum"
 
@@ -108,7 +109,7 @@ def _reported_kills(reports: Mapping[str, NodeReport], logged: Sequence[WorkEven
 
 def _may_hide_lost_quorum(entry: HistoryEntry) -> bool:
     """Return whether a term ended without a reason from its holder, as after a crash or a partition."""
-    return reasons.ending_of(entry.reason).may_be_outage
+    return entry.ending.may_be_outage
 
 
 def lost_quorums(reports: Mapping[str, NodeReport], role_log: Sequence[HistoryEntry]) -> Iterator[WorkEvent]:

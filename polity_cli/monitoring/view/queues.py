@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import roles_in
+from polity_cli.core.consensus.endings import DRAINED
 from polity_cli.core.consensus.lease_list import may_be_truncated
 from polity_cli.core.consensus.messages import RunningLease
 from polity_cli.core.consensus.places import (
@@ -28,7 +29,7 @@ from polity_cli.core.wire.codec import RESPONSE_BYTES
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import NoQuorum
 from polity_cli.monitoring.view.view import StandbyNote, View
-from polity_cli.roles.run.reasons import DRAINED, STILL_HERE
+from polity_cli.roles.run.reasons import STILL_HERE
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 

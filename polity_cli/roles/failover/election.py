@@ -10,7 +10,8 @@ from contextlib import suppress
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.failover import FailoverPolicy
-from polity_cli.core.consensus.history import ELECTED_BY_AGENT, HOLDER_GONE
+from polity_cli.core.consensus.endings import HOLDER_GONE
+from polity_cli.core.consensus.history import ELECTED_BY_AGENT
 from polity_cli.core.consensus.operation import Outcome, Purpose
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.proposals import propose, release_for_drain, replace_holder

@@ -112,7 +112,7 @@ def _slot_run(run: Run, slot: Slot, ended: Ended) -> SlotRun:
         int(now_s - took_s),
         attempt=slot.attempt,
     )
-    return begun.ended(ended.reason, int(now_s))
+    return begun.ended(ended.ending, ended.reason, int(now_s))
 
 
 def result_of(ended: Ended) -> RunResult:

@@ -19,14 +19,13 @@ from logging import INFO, WARNING
 from math import inf
 from typing import NamedTuple
 
+from polity_cli.core.consensus.endings import UNCONFIRMED
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import PolityError
 from polity_cli.roles.run.spec import MAX_CLOCK_RATE_RATIO, RunSpec, ServiceSpec
 
 TOO_OLD = "its last confirmation is too old"
 """The reason that is recorded if the role is lost before the work has started."""
-UNCONFIRMED = "no quorum has confirmed it for "
-"""The prefix of a reason that is stored in role logs (`reasons.py`), so it must never change."""
 
 
 class HolderOrder(Enum):

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import endings
 from polity_cli.roles.run import reasons
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec
@@ -44,23 +45,28 @@ class Ended(NamedTuple):
     def reason(self) -> str:
         """The reason to record when the role is released."""
         if self.unstarted:
-            return reasons.NOT_STARTED
+            return endings.NOT_STARTED
         if self.unhealthy:
             return reasons.unhealthy(self.unhealthy)
         if self.timed_out_s:
             return reasons.timed_out(self.timed_out_s)
         if self.is_unfinished:
-            return self.lost or reasons.DETACHED
+            return self.lost or endings.DETACHED
         # After the role is lost, exit status 0 does not prove success.
         if self.stopped_by and (self.code or not self.lost):
             return self.stop_cause or reasons.stopped(self.stopped_by, self.code)
         if self.lost:
             return self.lost
         if self.code == 0 and self.has_detached:
-            return reasons.DETACHED
+            return endings.DETACHED
         if self.code == 0 and self.is_endless:
             return reasons.CLOSED
         return reasons.ended_with(self.code)
+
+    @property
+    def ending(self) -> endings.Ending:
+        """What the readers of the log will conclude from `reason`."""
+        return endings.ending_of(self.reason)
 
     @property
     def has_failed(self) -> bool:
@@ -69,13 +75,12 @@ class Ended(NamedTuple):
     @property
     def calls_for_retry(self) -> bool:
         """Whether a job needs another attempt. Unfinished processes do not prove that its work is undone."""
-        return self.has_failed and self.reason != reasons.DETACHED
+        return self.has_failed and self.ending.cause is not endings.Cause.DETACHED
 
     @property
     def has_lost_quorum(self) -> bool:
         """Whether the work was stopped because no quorum has confirmed its role, or its work lock."""
-        ending = reasons.ending_of(self.lost.removeprefix(reasons.LOCK_LOST))
-        return ending.cause is reasons.Cause.UNCONFIRMED
+        return self.lost.removeprefix(endings.LOCK_LOST).startswith(endings.UNCONFIRMED)
 
     @property
     def own_failure(self) -> str:
@@ -93,8 +98,8 @@ class Ended(NamedTuple):
     @property
     def own_code(self) -> int | None:
         """The exit code if the command ended by itself or timed out; otherwise None."""
-        ending = reasons.ending_of(self.reason)
-        if ending.cause in (reasons.Cause.ENDED, reasons.Cause.TIMED_OUT):
+        ending = self.ending
+        if ending.cause in (endings.Cause.ENDED, endings.Cause.TIMED_OUT):
             return ending.code
         return None
 

@@ -21,7 +21,6 @@ from polity_cli.monitoring.view.policy import Operation, ruling
 from polity_cli.monitoring.view.progress import ProgressState, ServiceProgress, progress, progress_of_report
 from polity_cli.monitoring.view.reader import Depth, read_view
 from polity_cli.monitoring.view.view import View
-from polity_cli.roles.run.reasons import ending_of
 from polity_cli.roles.run.takeover import FIRST_LEASE_S
 from polity_cli.services.maintenance.move import move_service
 from polity_cli.services.maintenance.retry_loop import Obstacle, RetryLoop, blocked, operation_deadline
@@ -182,7 +181,7 @@ class TargetStartup:
 
 def _is_failed_start(end: HistoryEntry) -> bool:
     """Return whether `end` records a failure. A manual recall or another drain is not one."""
-    return not ending_of(end.reason).is_withdrawn
+    return not end.ending.is_withdrawn
 
 
 class MoveBack:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.session import TENURES, Session
 from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.consensus.endings import NOT_STARTED, Cause
 from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, Tenure
 from polity_cli.core.operations.active_roles import read_active
@@ -17,7 +18,6 @@ from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.monitoring.view.queues import read_queue_view
 from polity_cli.monitoring.view.reader import Depth, read_view
 from polity_cli.monitoring.view.standbys import waiting
-from polity_cli.roles.run.reasons import NOT_STARTED, Cause, ending_of
 from polity_cli.roles.run.waiting.spread import services_in
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.retry_loop import Obstacle, operation_deadline
@@ -126,7 +126,7 @@ class MovedServices:
             return log if is_before_log else []
         end = ends[0]
         # The move may belong to a much earlier drain, but the timestamps may also come from a wrong clock.
-        is_moved = ending_of(end.reason).cause is Cause.DRAINED
+        is_moved = end.ending.cause is Cause.DRAINED
         is_start_expected = is_moved and (tenure.exit_code != 0 or log[0].at >= drained_at)
         # The log entry has no reason if a competing proposer completed the proposal.
         if is_start_expected or (end.at >= drained_at and (_has_failed(end) or not end.reason)):
@@ -164,7 +164,7 @@ class MovedServices:
         end = since_end[-1]
         if _has_failed(end):
             return True
-        if ending_of(end.reason).cause is Cause.ENDED:
+        if end.ending.cause is Cause.ENDED:
             return False  # Its command has finished successfully.
         queued = waiting(read_queue_view(session, seat, Deadline(ANSWER_S)), seat)
         if {*queued, *(entry.holder for entry in since_end)} - {None, self._node}:
@@ -193,5 +193,4 @@ def _was_released_unstarted(end: HistoryEntry) -> bool:
 
 def _has_failed(end: HistoryEntry) -> bool:
     """Return whether a run released its role without having been asked to stop."""
-    ending = ending_of(end.reason)
-    return end.holder is None and ending.is_unplanned and not ending.is_by_others
+    return end.holder is None and end.ending.is_unplanned and not end.ending.is_by_others

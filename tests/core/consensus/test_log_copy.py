@@ -2,7 +2,8 @@
 
 import pytest
 
-from polity_cli.core.consensus.history import UNHEALTHY, HistoryEntry
+from polity_cli.core.consensus.endings import UNHEALTHY
+from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.log_copy import COPIED_TERMS, combined, last_gap, to_save, worth_copying
 from polity_cli.core.consensus.voter_list import Enrolled, first_record
 from polity_cli.core.wire.log_pages import LogPage

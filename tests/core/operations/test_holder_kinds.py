@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from polity_cli.core.consensus import tenure as marks
-from polity_cli.core.consensus.history import HOLDER_GONE, LEASE_OVER
+from polity_cli.core.consensus.endings import HOLDER_GONE, LEASE_OVER
 from polity_cli.core.consensus.tenure import PAUSED, VACANT, HolderKind, marked_claim
 from polity_cli.core.operations.holder_kinds import (
     may_be_elected,

@@ -2,7 +2,9 @@
 
 import pytest
 
-from polity_cli.core.consensus.history import HOLDER_GONE, HistoryEntry
+from polity_cli.core.consensus import endings
+from polity_cli.core.consensus.endings import HOLDER_GONE
+from polity_cli.core.consensus.history import HistoryEntry
 from polity_cli.core.consensus.tenure import PAUSED, Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.monitoring.notify.takeovers import take_overs
@@ -22,7 +24,7 @@ from tests.monitoring.status.facts import held, service, vacated
         ([(None, reasons.unhealthy("refused")), ("n2", "")], True),
         ([(None, "its work lock is lost: no quorum has confirmed it for 5 s"), ("n2", "")], True),
         ([(PAUSED, reasons.lease_over("n1")), (None, ""), ("n2", "")], False),
-        ([(None, reasons.SHUTDOWN), ("n2", "")], False),
+        ([(None, endings.SHUTDOWN), ("n2", "")], False),
         ([(None, reasons.ended_with(1)), ("n1", "")], False),
         ([(None, reasons.stopped(15, 143)), ("n2", "")], False),
         ([(None, reasons.drained("kernel")), ("n2", "")], False),
@@ -41,11 +43,11 @@ def test_only_a_move_after_a_failure_is_a_failover(after_n1, is_take_over):
 
 
 def test_a_later_move_does_not_hide_a_failover():
-    facts = service(held("n1"), vacated(reasons.KILLED, 9), held("n2", 9), held("n3", 8))
+    facts = service(held("n1"), vacated(endings.KILLED, 9), held("n2", 9), held("n3", 8))
     assert [(move.previous, move.holder) for move in take_overs([facts], [])] == [("n1", "n2")]
 
 
-@pytest.mark.parametrize("reason", [reasons.LEFT_HELD, "no quorum has confirmed it for 5 s"])
+@pytest.mark.parametrize("reason", [endings.LEFT_HELD, "no quorum has confirmed it for 5 s"])
 def test_an_outage_of_all_nodes_is_notified_once_it_is_over(reason):
     world = World()
     world.kill(*world.names)
@@ -57,5 +59,8 @@ def test_an_outage_of_all_nodes_is_notified_once_it_is_over(reason):
 
 def test_the_failover_of_an_elected_role_also_counts():
     gone = f"{HOLDER_GONE} for 10 s"
-    changes = [HolderChange("db", 3, "n2", "n1", 0, reason, True) for reason in (gone, "by hand")]
+    changes = [
+        HolderChange("db", 3, "n2", "n1", 0, reason, True, endings.ending_of(reason).cause)
+        for reason in (gone, "by hand")
+    ]
     assert [it.reason for it in take_overs([], changes)] == [gone]

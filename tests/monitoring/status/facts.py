@@ -1,6 +1,7 @@
 """Facts about roles, written by hand, for the judge and the screen."""
 
 from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.consensus.endings import ending_of
 from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.places import Place
 from polity_cli.core.consensus.tenure import EXITED, PINNED, Tenure
@@ -54,7 +55,7 @@ def service(*steps, role="web", use=SERVICE, waiting=("db2", "db3"), unfit=None,
 def job(fate=SlotOutcome.ENDED, code=0, slot=TODAY, *, role="backup", use=NIGHTLY, reason="", **fields):
     is_running = fate is SlotOutcome.RUNNING
     end = (None, None) if is_running else (SLOT_AT + 60, code if fate is SlotOutcome.ENDED else None)
-    run = SlotRun(slot, fate, "db2", 1, SLOT_AT, *end, reason)
+    run = SlotRun(slot, fate, "db2", 1, SLOT_AT, *end, reason, ending=ending_of(reason))
     tenure = (
         Tenure(1, "db2", b"claim", slot=slot) if is_running else Tenure(2, None, b"claim", b"", slot, slot)
     )

@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.tenure import LEASED, marked_claim
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.wire.report import NodeReport
@@ -47,7 +48,7 @@ SERVICES = {
     "between crashes": ("crashing", service(*crashes(3), waiting=[])),
     "crashes whose reasons are lost": ("crashing", service(*crashes(3, reason=""), held("db1", 5))),
     "unhealthy": ("crashing", service(*[held("db1", 9), vacated(SICK, 8)] * 3, held("db1", 5))),
-    "detaches": ("crashing", service(*[held("db1", 9), vacated(reasons.DETACHED, 8)] * 3, held("db1", 5))),
+    "detaches": ("crashing", service(*[held("db1", 9), vacated(endings.DETACHED, 8)] * 3, held("db1", 5))),
     "restarted by hand": ("running", service(*[held("db1", 9), vacated(STOPPED, 8)] * 3, held("db1", 5))),
     "given up after crashes": ("down", service(*crashes(3, 61), waiting=[])),
     "recovered": ("running", service(*crashes(3, 61), held("db1", 61))),
@@ -91,7 +92,7 @@ JOBS = {
     "slots that are no times": ("done", job(slot="v7", use=RoleUse(Kind.JOB)), NOW),
     "no record, long ago": ("done", job(slot=YESTERDAY, use=None), NOW),
     "no record, recalled": ("unknown", job(SlotOutcome.CUT_OFF, use=None), NOW),
-    "no record, killed": ("cut_off", job(SlotOutcome.CUT_OFF, use=None, reason=reasons.KILLED), NOW),
+    "no record, killed": ("cut_off", job(SlotOutcome.CUT_OFF, use=None, reason=endings.KILLED), NOW),
     "no record, ended with 7": ("failed", job(code=7, use=None), NOW),
 }
 

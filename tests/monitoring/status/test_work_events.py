@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.tenure import LEASED, PAUSED, Tenure, marked_claim
 from polity_cli.core.wire.report import NodeReport, WorkReport
@@ -24,7 +25,7 @@ def log(*terms, is_leased=True):
     return entries[::-1]
 
 
-STOPPED = log((10, "n1"), (100, None, reasons.BY_OPERATOR))
+STOPPED = log((10, "n1"), (100, None, endings.BY_OPERATOR))
 RECALLED = log((10, "n1"), (100, None), (500, "n2"))
 MOVED = log((10, "n1"), (100, "n2"))
 CASES = {
@@ -44,7 +45,7 @@ CASES = {
         [BlockedPeriod("n1", 100, 200)],
     ),
     "a short term long after another": (
-        log((10, "n1"), (100, None, reasons.BY_OPERATOR), (500, "n1"), (502, None, reasons.BY_OPERATOR)),
+        log((10, "n1"), (100, None, endings.BY_OPERATOR), (500, "n1"), (502, None, endings.BY_OPERATOR)),
         log((10, "n1"), (100, None), (500, "n1"), (502, None)),
         [],
     ),

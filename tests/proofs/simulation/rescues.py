@@ -30,6 +30,7 @@ import pytest
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.local import entered_record
 from polity_cli.core.client.session import SessionOptions
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.messages import NO_POLITY
 from polity_cli.core.consensus.operation import Verdict
@@ -553,7 +554,7 @@ def job_results(group):
     """The spares have heard of most runs, but only voters log the reasons."""
     for slot, code in (("1", 7), ("2", 0)):
         group.do("n2", partial(_run_job, "ended", slot, exit_code=code, reason=reasons.ended_with(code)))
-    group.do("n2", partial(_run_job, "killed", "1", reason=reasons.KILLED))
+    group.do("n2", partial(_run_job, "killed", "1", reason=endings.KILLED))
     group.do("n2", partial(_run_job, "running", "1"))
     group.run(group.now_s + 5)
     for spare in (*SPARES, NON_VOTER):  # unlike real agents, this network sends them the proposals too

@@ -5,6 +5,7 @@
 
 import pytest
 
+from polity_cli.core.consensus import endings
 from polity_cli.roles.run import reasons
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.services import UNITS, install, logged, logs, pid, running, wait_until_standing_by
@@ -70,7 +71,7 @@ def test_the_service_saves_its_data_when_all_nodes_shut_down_together(site):
     power_off(site, *site.hosts)
     assert logged(site, "store") == ["db1 started", "db1 saved"]
     log = power_on(site).do("polity log store")
-    assert reasons.SHUTDOWN in log
+    assert endings.SHUTDOWN in log
     assert "killed" not in log
 
 
@@ -105,7 +106,7 @@ def test_a_standby_takes_over_only_after_its_shutdown_is_cancelled(site):
     db2.do("systemd-run -p After=polity-service@store.service -p ExecStop='sleep 600' sleep infinity")
     begin_shutdown(db2)
     db1.do("systemctl stop store")
-    wait_for_log(db1, reasons.BY_OPERATOR)
+    wait_for_log(db1, endings.BY_OPERATOR)
     assert "the node is shutting down" in db1.run("polity status").stdout
     assert "db2" not in db1.do("polity log store")
     db2.do("systemctl cancel")

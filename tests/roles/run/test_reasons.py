@@ -4,8 +4,9 @@ import signal
 
 import pytest
 
+from polity_cli.core.consensus.endings import Cause, Ending, ending_of
 from polity_cli.core.consensus.tenure import usable_reason
-from polity_cli.roles.run.reasons import Cause, Ending, ending_of, lease_over
+from polity_cli.roles.run.reasons import lease_over
 from polity_cli.roles.run.shutdown import with_stop_cause
 from polity_cli.roles.run.slots.runs import slot_runs
 from polity_cli.roles.run.slots.slot_user import noted

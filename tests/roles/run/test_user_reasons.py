@@ -4,23 +4,28 @@ import click
 import pytest
 
 from polity_cli.cli.group import cli
+from polity_cli.core.consensus import endings
+from polity_cli.core.consensus.endings import Cause, ending_of
 from polity_cli.core.consensus.history import ELECTED_BY_AGENT
 from polity_cli.core.consensus.tenure import MAX_REASON_BYTES
 from polity_cli.core.operations.user_reasons import split_requester, user_reason, with_requester
 from polity_cli.roles.run import reasons
-from polity_cli.roles.run.reasons import Cause, ending_of
 from polity_cli.roles.run.slots.slot_user import noted, split_note
 from polity_cli.roles.run.spec import CommandSpec, RunSpec, Slot
 from polity_cli.testing import FakeCluster
 
 COMMENT = "unhealthy: bad input data"
 CAUSES = [
-    *(text for text in vars(reasons).values() if isinstance(text, str)),
+    *(
+        text
+        for name, text in (vars(reasons) | vars(endings)).items()
+        if name.isupper() and isinstance(text, str)
+    ),
     reasons.ended_with(0),
     reasons.timed_out(60),
     reasons.stopped(15, 143),
     reasons.lease_over("n1"),
-    f"{reasons.HOLDER_GONE} for 5 s",
+    f"{endings.HOLDER_GONE} for 5 s",
 ]
 
 
@@ -84,7 +89,7 @@ def test_commands_quote_the_comment(words):
 
 
 def test_the_watchdog_still_records_its_cause():
-    assert parsed_reason("resign", "web", "--reason", reasons.KILLED, "--released") == reasons.KILLED
+    assert parsed_reason("resign", "web", "--reason", endings.KILLED, "--released") == endings.KILLED
 
 
 def test_the_library_quotes_the_comment():

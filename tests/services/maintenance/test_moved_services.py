@@ -2,8 +2,9 @@
 
 import pytest
 
+from polity_cli.core.consensus.endings import DRAINED, NOT_STARTED
 from polity_cli.core.consensus.tenure import PAUSED
-from polity_cli.roles.run.reasons import DRAINED, NOT_STARTED, ended_with
+from polity_cli.roles.run.reasons import ended_with
 from polity_cli.services.maintenance.moved_services import MovedServices
 
 BARRED = f"{NOT_STARTED}: n1 is drained"

@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from polity_cli.core.consensus.drain_marks import mark_of
+from polity_cli.core.consensus.endings import ending_of
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.consensus.work_locks import lock_of
@@ -12,7 +13,6 @@ from polity_cli.core.operations import uses
 from polity_cli.core.operations.drains import is_drained
 from polity_cli.errors import BadInput, OutcomeUnknown, Pinned
 from polity_cli.roles.run import pins
-from polity_cli.roles.run.reasons import ending_of
 from polity_cli.services.maintenance.drain import Drain
 from polity_cli.services.maintenance.pause import Pause
 from polity_cli.services.maintenance.pin_checks import unless_pinned

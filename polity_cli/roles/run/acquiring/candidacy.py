@@ -3,6 +3,7 @@
 from polity_cli.core.client.explain import error_of, slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.endings import NOT_STARTED, Cause
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
@@ -16,7 +17,7 @@ from polity_cli.hints import ITS_COMMAND, Hint
 from polity_cli.roles.run.conflicts import HolderInDoubt, elected_here_error, lost_election_error
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.handover import has_other_local_run
-from polity_cli.roles.run.reasons import NOT_STARTED, RUN_STARTS, Cause, ending_of, lease_over
+from polity_cli.roles.run.reasons import RUN_STARTS, lease_over
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone
 from polity_cli.roles.run.slots.runs import finished_slot_error, slot_not_run_error, slot_paused_error
@@ -233,8 +234,11 @@ def _was_abandoned(session: Session, spec: RunSpec, taken: Tenure, current: Tenu
     if current.term != taken.term + 1:
         return False
     log = session.tenures(spec.role, current=current, limit=1, deadline=Deadline(spec.query_timeout_s))
-    reason = next((entry.reason for entry in log if entry.term == current.term), "")
-    return reason.startswith(NOT_STARTED) or ending_of(reason).cause in (Cause.KILLED, Cause.LEASE_OVER)
+    return any(
+        entry.reason.startswith(NOT_STARTED) or entry.ending.cause in (Cause.KILLED, Cause.LEASE_OVER)
+        for entry in log
+        if entry.term == current.term
+    )
 
 
 def _already_held_error(spec: RunSpec, taken: Tenure) -> LostElection:

@@ -2,6 +2,7 @@
 
 from math import ceil
 
+from polity_cli.core.consensus.endings import NOT_STARTED
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.errors import Busy, NotFit
 from polity_cli.hints import Hint
@@ -9,7 +10,6 @@ from polity_cli.roles.run.acquiring.attempt import Attempt
 from polity_cli.roles.run.frontend import not_started
 from polity_cli.roles.run.handover import Wait, wait_for_runs
 from polity_cli.roles.run.held_role import HeldRole
-from polity_cli.roles.run.reasons import NOT_STARTED
 from polity_cli.roles.run.stages import Free, Permitted
 from polity_cli.system.clock import Deadline, backoff_s, boottime_s
 from polity_cli.system.log import logger

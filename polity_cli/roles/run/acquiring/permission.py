@@ -6,11 +6,11 @@ the handover, so that a drain that starts during a long handover does not leave 
 
 from polity_cli.core.client.explain import paused
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.endings import NOT_STARTED
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.errors import Drained, Paused
 from polity_cli.roles.run.acquiring.attempt import Attempt, RunParts
 from polity_cli.roles.run.held_role import HeldRole
-from polity_cli.roles.run.reasons import NOT_STARTED
 from polity_cli.roles.run.slots.clocks import check_not_run_in_other_zone, future_slot
 from polity_cli.roles.run.stages import Permitted, Won
 from polity_cli.roles.run.takeover import first_lease_s

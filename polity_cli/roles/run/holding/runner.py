@@ -14,6 +14,7 @@ from contextlib import closing, suppress
 from math import inf
 from typing import override
 
+from polity_cli.core.consensus.endings import WATCHDOG_KILLED
 from polity_cli.core.wire.report import Phase
 from polity_cli.roles.run.holder import TOO_OLD, HolderOrder
 from polity_cli.roles.run.holding.renewals import Renewals, log_notices
@@ -29,7 +30,7 @@ from polity_cli.roles.run.process.watchdog import (
     unspared_message,
 )
 from polity_cli.roles.run.process.watchdog_link import WatchdogLink, environment_of
-from polity_cli.roles.run.reasons import TIMED_OUT_CODE, WATCHDOG_KILLED
+from polity_cli.roles.run.reasons import TIMED_OUT_CODE
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.shutdown import with_stop_cause
 from polity_cli.roles.run.spec import RunSpec

@@ -9,9 +9,9 @@ import signal
 from contextlib import ExitStack, suppress
 from functools import partial
 
+from polity_cli.core.consensus.endings import KILLED
 from polity_cli.roles.run.process import watchdog
 from polity_cli.roles.run.process.forking import fork
-from polity_cli.roles.run.reasons import KILLED
 from polity_cli.roles.run.releasing.survivors import INVOCATION_VARIABLE, new_invocation
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.spec import RunSpec

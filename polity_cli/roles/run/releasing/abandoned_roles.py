@@ -13,6 +13,7 @@ from typing import NamedTuple
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus.endings import LEFT_HELD
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.tenure import SURVIVORS, Tenure
 from polity_cli.core.operations.holder_kinds import was_moved_on_request
@@ -21,7 +22,7 @@ from polity_cli.errors import Busy, NoQuorum, NotFounded, OutcomeUnknown, Polity
 from polity_cli.roles.run.halts import WHY_ABANDONED
 from polity_cli.roles.run.handover import has_other_local_run
 from polity_cli.roles.run.held_role import check_released
-from polity_cli.roles.run.reasons import LEFT_HELD, SURVIVORS_REMAIN, ended_with
+from polity_cli.roles.run.reasons import SURVIVORS_REMAIN, ended_with
 from polity_cli.roles.run.releasing.survivors import kill_survivors
 from polity_cli.roles.run.run_locks import RunLock, RunRecord, orphans
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S

@@ -3,6 +3,7 @@
 import signal
 from contextlib import suppress
 
+from polity_cli.core.consensus.endings import NOT_STARTED, WATCHDOG_KILLED
 from polity_cli.core.consensus.tenure import usable_reason
 from polity_cli.core.consensus.uses import Kind
 from polity_cli.core.wire.report import Halt
@@ -10,7 +11,6 @@ from polity_cli.errors import BadConfiguration, PolityError
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.holder import TOO_OLD
-from polity_cli.roles.run.reasons import NOT_STARTED, WATCHDOG_KILLED
 from polity_cli.roles.run.reporter import Reporter
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.stages import RunProgress

@@ -23,6 +23,7 @@ from typing import NamedTuple
 from polity_cli.core.client.client import Client
 from polity_cli.core.client.follow import Follower
 from polity_cli.core.client.session import Session, SessionOptions
+from polity_cli.core.consensus.endings import Cause
 from polity_cli.core.consensus.history import HistoryEntry, entry_of, missing
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.slot import check_slot, is_after
@@ -43,7 +44,7 @@ from polity_cli.errors import (
 )
 from polity_cli.roles.run.frontend import Frontend, not_started
 from polity_cli.roles.run.held_role import check_released
-from polity_cli.roles.run.reasons import Cause, ending_of, lease_over
+from polity_cli.roles.run.reasons import lease_over
 from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.roles.run.slots.catch_up import NothingToCatchUp
 from polity_cli.roles.run.slots.cron import cron_zone, next_slot, time_of
@@ -94,13 +95,13 @@ _TRANSIENT_ERRORS = NoQuorum, OutcomeUnknown, SerfError, NotFounded, RescueUnder
 def has_failed(run: SlotRun) -> bool:
     """Return whether the log proves a failure that calls for another attempt."""
     if run.fate is SlotOutcome.CUT_OFF:
-        return ending_of(run.reason).calls_for_retry
+        return run.ending.calls_for_retry
     return bool(run.exit_code)
 
 
 def _is_unfinished(run: SlotRun) -> bool:
     """Return whether the command exited with 0, but polity had to stop its background processes."""
-    return ending_of(run.reason).cause is Cause.DETACHED
+    return run.ending.cause is Cause.DETACHED
 
 
 def described(role: str, run: SlotRun) -> str:
@@ -336,7 +337,7 @@ class Attempts:
         has_reporting_node = (
             latest.fate is SlotOutcome.ENDED
             or _is_unfinished(latest)
-            or ending_of(latest.reason).cause is Cause.LEASE_OVER
+            or latest.ending.cause is Cause.LEASE_OVER
         )
         is_reported_elsewhere = is_reported and has_reporting_node and not is_own
         return SlotTaken(text, is_news=not is_reported_elsewhere, hint=self._hint())

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from polity_cli.core.client.explain import slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.endings import NO_ENDING, Cause, Ending
 from polity_cli.core.consensus.history import HistoryEntry, merged
 from polity_cli.core.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.core.consensus.tenure import MAX_TERM, PAUSED, Tenure
@@ -22,7 +23,6 @@ from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.waiters import has_voting_ledger
 from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
-from polity_cli.roles.run.reasons import Cause, ending_of
 from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.roles.run.slots.cron import is_on_schedule, latest_slots, time_of
 from polity_cli.roles.run.slots.slot_user import SlotUser, command_digest, split_note
@@ -94,6 +94,7 @@ class SlotRun(NamedTuple):
     """Why the command was interrupted, or the slot was missed."""
     user: SlotUser | None = None
     attempt: int = 1
+    ending: Ending = NO_ENDING
 
     @property
     def recorded(self) -> str:
@@ -123,7 +124,7 @@ class SlotRun(NamedTuple):
         if self.begun_at is None or self.ended_at is None:
             return ""
         seconds = max(0, self.ended_at - self.begun_at)
-        if ending_of(self.reason).cause is Cause.LEASE_OVER:  # a failover may come a day after the node died
+        if self.ending.cause is Cause.LEASE_OVER:  # a failover may come a day after the node died
             return f" after at most {seconds} s"
         return f" after {seconds} s"
 
@@ -135,7 +136,8 @@ class SlotRun(NamedTuple):
     def settled_by(self, current: Tenure) -> SlotRun:
         """Return this run with the exit code from `current`, if the log does not show how it ended."""
         if self.is_in_doubt and self.recorded == current.slot and current.exit_code is not None:
-            return self._replace(fate=SlotOutcome.ENDED, exit_code=current.exit_code)
+            ending = Ending(Cause.ENDED, current.exit_code)
+            return self._replace(fate=SlotOutcome.ENDED, exit_code=ending.code, ending=ending)
         return self
 
     @property
@@ -145,12 +147,12 @@ class SlotRun(NamedTuple):
             self.fate in (SlotOutcome.RUNNING, SlotOutcome.PAUSED, SlotOutcome.UNKNOWN) or self.exit_code == 0
         )
 
-    def ended(self, reason: str, at: int) -> SlotRun:
-        """Return a copy of this run, updated for a tenure that ended at `at` with `reason`."""
-        ending = ending_of(reason)
+    def ended(self, ending: Ending, reason: str, at: int) -> SlotRun:
+        """Return a copy of this run, updated for a tenure that ended at `at`. `reason` is only displayed."""
+        run = self._replace(ending=ending, ended_at=at)
         if ending.is_complete:
-            return self._replace(fate=SlotOutcome.ENDED, exit_code=ending.code, ended_at=at)
-        return self._replace(fate=SlotOutcome.CUT_OFF, ended_at=at, reason=split_note(reason)[0])
+            return run._replace(fate=SlotOutcome.ENDED, exit_code=ending.code)
+        return run._replace(fate=SlotOutcome.CUT_OFF, reason=split_note(reason)[0])
 
     def has_other_schedule(self, line: str) -> bool:
         """Return whether the slot is known to have been used by a job with a different schedule."""
@@ -227,7 +229,11 @@ def with_lease_expiry(
         return list(runs)
     if session.tenure_of(role, deadline=deadline) != current:
         return list(runs)  # The command may have succeeded since the log was read.
-    interrupted = runs[0]._replace(fate=SlotOutcome.CUT_OFF, reason=f"the lease of {current.holder} is over")
+    interrupted = runs[0]._replace(
+        fate=SlotOutcome.CUT_OFF,
+        reason=f"the lease of {current.holder} is over",
+        ending=Ending(Cause.LEASE_OVER),
+    )
     return [interrupted, *runs[1:]]
 
 
@@ -262,9 +268,9 @@ def _run_of(entry: HistoryEntry, successor: HistoryEntry | None) -> SlotRun | No
     next_term = entry.term + (2 if successor.skips_a_term else 1)
     if successor.term > next_term:  # the log has a gap
         return run._replace(fate=SlotOutcome.UNKNOWN)
-    if ending_of(successor.reason).cause is Cause.NOT_STARTED:
+    if successor.ending.cause is Cause.NOT_STARTED:
         return None
-    return run.ended(successor.reason, successor.at)
+    return run.ended(successor.ending, successor.reason, successor.at)
 
 
 def _unlogged_run(current: Tenure) -> SlotRun:

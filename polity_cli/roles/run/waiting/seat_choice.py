@@ -8,12 +8,12 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.config.duration import DEFAULT_TIMEOUT_S
 from polity_cli.core.config.only_if import CheckFailed
 from polity_cli.core.config.settings import Settings
+from polity_cli.core.consensus import endings
 from polity_cli.core.operations.gate import Caller
 from polity_cli.core.operations.seats import seat_name
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.wire.report import Phase
 from polity_cli.errors import NoQuorum, NotFit, NotFounded, PolityError, SlotTaken
-from polity_cli.roles.run import reasons
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.reporter import Reporter
 from polity_cli.roles.run.slots.catch_up import CatchUpCheck
@@ -103,7 +103,7 @@ class SeatChooser:
             why = error.why
             self._reporter.report_phase(Phase.UNFIT, why)
         else:
-            why = reasons.DRAINED
+            why = endings.DRAINED
             self._reporter.report_phase(Phase.STANDBY)
         self._waiter.leave_queue(session)
         if not self._stop.is_set():

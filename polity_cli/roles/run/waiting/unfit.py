@@ -4,6 +4,7 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus.endings import DRAINED
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.consensus.places import RoleQueue, UnfitNote
 from polity_cli.core.consensus.tenure import Tenure
@@ -15,7 +16,6 @@ from polity_cli.errors import NoQuorum, NotFounded, PolityError
 from polity_cli.roles.run import disk_pins
 from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.handover import has_other_local_run
-from polity_cli.roles.run.reasons import DRAINED
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec
 from polity_cli.roles.run.waiting.queue import QUEUE_ENTRY_TTL_S
 from polity_cli.roles.run.waiting.seats import LONGEST_SLEEP_S

@@ -5,8 +5,8 @@ If it is interrupted, the same `add` command completes it.
 
 import os
 
+from polity_cli.core.consensus import endings
 from polity_cli.errors import Unfit
-from polity_cli.roles.run import reasons
 from polity_cli.services.units.definition import Definition
 from polity_cli.services.units.fences.registry import fence_of
 from polity_cli.services.units.managed_service import ManagedService
@@ -54,7 +54,7 @@ def _inverse_changes(changes: FileChanges) -> FileChanges:
 
 def _prepare_start(service: ManagedService, definition: Definition) -> None:
     if os.path.exists(service.supervisor_file):
-        stopping.stop_supervisor(service, reasons.CHANGED)
+        stopping.stop_supervisor(service, endings.CHANGED)
     else:
         _reset_failed_units(service, definition)
     stopping.clear_runtime_files(service)

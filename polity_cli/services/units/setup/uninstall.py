@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.operations.retirement import other_users
 from polity_cli.core.operations.seats import seat_names
@@ -153,7 +154,7 @@ def remove(target: Target, *, keeps_running: bool) -> None:
     if keeps_running:
         let_go(service)
     elif has_file:
-        stopping.stop_supervisor(service, reasons.REMOVED)
+        stopping.stop_supervisor(service, endings.REMOVED)
     if has_file:
         apply(FileChanges({service.tombstone: command_line(service.command())}, []))
     _delete(service, plan(target, keeps_running=keeps_running))

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from enum import StrEnum
 
+from polity_cli.core.consensus import endings
 from polity_cli.errors import Unfit
-from polity_cli.roles.run import reasons
 from polity_cli.services.units import pending_change
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
 from polity_cli.services.units.pending_change import PendingChange
@@ -98,7 +98,7 @@ class Control:
         if noted := read(_cause_file(self._service)):
             note_stop_cause(self._service, "")  # use it once, in case the command was killed
             return noted
-        return reasons.SHUTDOWN if systemd.is_shutting_down() else reasons.BY_OPERATOR
+        return endings.SHUTDOWN if systemd.is_shutting_down() else endings.BY_OPERATOR
 
     def announce(self) -> None:
         """Notify the command that requested the reload that the new program is running."""

@@ -5,6 +5,7 @@ from contextlib import suppress
 from math import inf
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.errors import Busy, NotFounded, PolityError
@@ -213,7 +214,7 @@ class WorkLockManager:
         assert self.renewals is not None
         held = self.renewals.held
         # The role may keep its term, so only the lock's log can record a changed definition.
-        reason = self._release_reason(reasons.CHANGED if is_for_new_definition else reasons.WORK_GONE)
+        reason = self._release_reason(endings.CHANGED if is_for_new_definition else reasons.WORK_GONE)
         return self._release_task(lambda: self._lock.release(held, reason))
 
     def freeing(self, afterwards: Callable[[], None]) -> Task:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from polity_cli.core.config.failover import FailoverPolicy
+from polity_cli.core.consensus.endings import Cause, Ending
 from polity_cli.roles.run.acquiring import earlier_work
 from polity_cli.roles.run.handover import Wait
 from polity_cli.roles.run.held_role import HeldRole
@@ -36,7 +37,9 @@ def _no_success_is_failure(patch: Patch) -> None:
 def _lease_is_proof(patch: Patch) -> None:
     def believe(self: Attempts, session, tenure, attempt: int) -> None:
         latest, *earlier = self.progress.runs
-        self.progress = SlotProgress(tenure, [latest.ended(lease_over(latest.node), 0), *earlier])
+        self.progress = SlotProgress(
+            tenure, [latest.ended(Ending(Cause.LEASE_OVER), lease_over(latest.node), 0), *earlier]
+        )
 
     patch.setattr(Attempts, "_recall", believe)
 

@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.core.consensus import endings
 from polity_cli.core.consensus.history import entry_of
 from polity_cli.core.consensus.tenure import VACANT, exited_claim
 from polity_cli.roles.run import reasons
@@ -50,7 +51,7 @@ def test_a_supervisor_that_loses_its_work_lock_gives_that_reason(monkeypatch) ->
 def test_a_gap_in_the_log_makes_the_outcome_of_an_attempt_unknown() -> None:
     """The failure may be that of a use that only a minority accepted, and the gap may hide the real one."""
     tenure = VACANT._replace(term=4, claim=b"claim--4", after=b"claim--3", slot="7")
-    failed = log(("7", reasons.KILLED))
+    failed = log(("7", endings.KILLED))
     for entries in (failed, [entry_of(tenure, 0, is_chosen=True), *failed], failed[1:], []):
         assert [run.fate for run in progress_of("7", tenure, entries).runs] == [SlotOutcome.UNKNOWN]
     assert has_failed(progress_of("7", tenure._replace(term=2), failed).runs[0])

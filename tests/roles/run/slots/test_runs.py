@@ -5,10 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from polity_cli.core.consensus.endings import KILLED, NOT_STARTED
 from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.errors import SerfError
-from polity_cli.roles.run.reasons import KILLED, NOT_STARTED, ended_with
+from polity_cli.roles.run.reasons import ended_with
 from polity_cli.roles.run.slots import runs as slots
 from polity_cli.roles.run.slots.runs import (
     read_runs,

@@ -8,6 +8,7 @@ import signal
 from logging import ERROR, INFO
 from math import inf
 
+from polity_cli.core.consensus import endings
 from polity_cli.core.wire.report import STEADY_S, Phase, ShutdownNotice
 from polity_cli.roles.run import reasons
 from polity_cli.roles.run.holding.runner import ROLE_LOST, UNHEALTHY
@@ -38,7 +39,7 @@ from polity_cli.system.systemd import ActiveState
 
 ASKED = Ended(0, stopped_by=signal.SIGTERM)
 """The result of a stop by an operator or a shutdown. The service does not count as finished."""
-FOR_NEW_DEFINITION = ASKED._replace(stop_cause=reasons.CHANGED)
+FOR_NEW_DEFINITION = ASKED._replace(stop_cause=endings.CHANGED)
 FOR_QUORUM_SHUTDOWN = ASKED._replace(stop_cause=reasons.QUORUM_SHUTDOWN)
 FOR_PAUSE = Ended(ROLE_LOST, lost="its pin has ended, and it is paused")
 _WITHOUT_START = ASKED._replace(stop_cause=ASKED.reason)

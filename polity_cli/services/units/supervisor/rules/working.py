@@ -7,8 +7,9 @@ node. After an unpin, the node first restarts its timers, and only then proposes
 from logging import INFO, WARNING
 from math import inf
 
+from polity_cli.core.consensus import endings
 from polity_cli.core.wire.report import Phase, ShutdownNotice
-from polity_cli.roles.run import disk_pins, reasons
+from polity_cli.roles.run import disk_pins
 from polity_cli.services.units.resources import starts
 from polity_cli.services.units.resources.goals import ResourceGoal, ResourceRequest
 from polity_cli.services.units.resources.starts import Stage, StartProgress, StartStep
@@ -167,7 +168,7 @@ def _may_unpin(role: LeaseFacts, lock: LeaseFacts) -> bool:
 
 def _stop_if_lost_or_exiting(state: RuleState, facts: Facts) -> Transition | None:
     role, lock = facts.leases
-    if why := role.lost or (lock.lost and reasons.LOCK_LOST + lock.lost):
+    if why := role.lost or (lock.lost and endings.LOCK_LOST + lock.lost):
         text = f"{role.tenure.holder} has lost {role.text}: {why}. Stopping {facts.definition.text}"
         return ending.stop_work(state, facts, ending.lost(why), why, LogLine(WARNING, text))
     if facts.must_end:
@@ -299,7 +300,7 @@ def _handle_pending_request(decision: Decision, facts: Facts) -> Decision | Tran
         return ending.stop_work(state._replace(stopped_s=facts.resources.now_s), facts, ending.ASKED, cause)
     if isinstance(order, Unmanage):
         stopping = Stopping(
-            ending.ASKED._replace(stop_cause=reasons.REMOVED), ends_work=True, is_for_order=True
+            ending.ASKED._replace(stop_cause=endings.REMOVED), ends_work=True, is_for_order=True
         )
         return Transition(
             Mode.LET_GO, state._replace(stopping=stopping), f"stops managing the units, because {cause}"

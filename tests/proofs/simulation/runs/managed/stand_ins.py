@@ -1,6 +1,6 @@
 """The parts of a supervisor that need the kernel. Each class replaces the shipped one of its name."""
 
-from polity_cli.roles.run import reasons
+from polity_cli.core.consensus import endings
 from polity_cli.services.units.supervisor.orders import OrderInbox, Replace, Unmanage
 from tests.proofs.simulation.runs.process import current
 
@@ -67,7 +67,7 @@ class Control:
         self.orders.submit(Replace(("polity",), 1.2, lease_s, fence=machine.fence))
 
     def stop_cause(self):
-        return reasons.SHUTDOWN
+        return endings.SHUTDOWN
 
 
 class Mount:
