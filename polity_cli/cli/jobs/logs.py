@@ -38,11 +38,11 @@ from polity_cli.system.local_time import local_time
 )
 @with_options
 def logs(role: str, count: int | None, options: Options) -> int:
-    """Show the output of a job's latest attempts, newest last. You can run this command on any node.
+    """Show the output of a job's latest attempts, newest last.
 
     polity keeps the last 32 KiB of each attempt. With a systemd timer, the full output is in the journal of
-    the node that ran it. Anyone with access to the Serf cluster can read the output, unless the job was added
-    with --private-output.
+    the node that ran it. Other nodes and users get the output only if Serf has an RPC token or the job has
+    --shared-output, and never if it has --private-output.
     """
     with open_invocation("job logs", options) as invocation:
         return invocation.report(_carry_out(invocation, check_role(role), count))

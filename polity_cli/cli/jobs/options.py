@@ -96,6 +96,12 @@ class JobCommand(RunCommand):
                 is_flag=True,
                 help="Make `polity job logs` show the output only to you, on the node that ran CMD.",
             ),
+            click.Option(
+                ["--shared-output"],
+                is_flag=True,
+                help="Let `polity job logs` show the output on all nodes even if Serf has no RPC token. Every "
+                "local user of every node can then read it.",
+            ),
             *map(_param_of_run, RUN_OPTIONS),
             click.Option(
                 ["--env-file"],
@@ -142,7 +148,12 @@ def definition_of(context: click.Context, location: Location) -> JobDefinition:
         chdir=folder,
         with_service=_service_of(given["with_service"], role),
         catches_up=given["catch_up"],
+        shares_output=given["shared_output"],
     )
+    if job.is_private and job.shares_output:
+        raise BadInput(
+            "--private-output and --shared-output cannot be used together", hint="omit one of them"
+        )
     run_of(job).bounds.check()
     return _with_cron_settings(job, given["cron_environment"], given["cron_umask"])
 

@@ -37,7 +37,7 @@ def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     """Return the command, and the values of each stored option that is not at its default, except --env."""
     args = job._replace(user=_user_name(job.stored_user), env=(), env_id=0).args()
     options = defaultdict(list)
-    for arg in args[: args.index("--")]:
+    for arg in [*args[: args.index("--")], *job.extra_args()]:
         name, _, value = arg.partition("=")
         key = name.removeprefix("--").replace("-", "_")
         if (
@@ -59,6 +59,7 @@ def stored_options(job: JobDefinition) -> StoredOptions:
         options.append(StoredOption.of(name, value, effect=None if arg in _DEFAULTS else value))
     flags = {"--cron-environment": job.has_cron_environment, "--cron-umask": job.has_cron_umask}
     flags |= {"--private-output": job.is_private, "--catch-up": job.catches_up}
+    flags |= {"--shared-output": job.shares_output}
     options += [StoredOption.of(name, effect=True) for name, is_set in flags.items() if is_set]
 
     variables = {

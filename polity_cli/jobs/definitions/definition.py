@@ -62,6 +62,10 @@ class JobDefinition(NamedTuple):
     """Whether a time that was missed while the job's nodes were off runs after the boot."""
     env_id: int = 0
     """The number of the env file, or 0 if there is none. Units up to 0.11.0 contain the values instead."""
+    shares_output: bool = False
+    """Whether the agent serves the output even if Serf has no RPC token."""
+    identity: str = ""
+    """Tells a job in a crontab from an earlier one of the same name. A change keeps it."""
 
     @property
     def location(self) -> dict[str, str]:
@@ -122,6 +126,17 @@ class JobDefinition(NamedTuple):
             args.append(f"--env-id={self.env_id}")
         return [*args, "--", self.role, *self.argv]
 
+    def extra_args(self) -> list[str]:
+        """Return the options that are stored beside `args`, where a version that lacks them ignores them.
+
+        Such a version would refuse to start a job that had them in `args`.
+        """
+        return ["--shared-output"] if self.shares_output else []
+
+    def with_extra_args(self, args: Sequence[str]) -> JobDefinition:
+        """Undo `extra_args`."""
+        return self._replace(shares_output="shared_output" in options_in(args))
+
     def add_args(self, *, hides_values: bool = False) -> list[str]:
         """Return the `polity` arguments that add this job. On this node they change nothing.
 
@@ -150,6 +165,7 @@ class JobDefinition(NamedTuple):
             args.append("--private-output")
         if self.catches_up:
             args.append("--catch-up")
+        args += self.extra_args()
         for option, value in options:
             args += [f"{option}={value}"] if value.startswith("-") else [option, value]
         return [*args, "--", *command] if command else args

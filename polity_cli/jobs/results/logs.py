@@ -14,6 +14,11 @@ from polity_cli.system.clock import Deadline
 
 _WHY_MISSING = {
     OutputState.PRIVATE: "the output is private: run this command on {node}, as the user who added the job",
+    OutputState.NOT_SHARED: (
+        "{node} does not share the output, because its Serf has no RPC token: run this command on {node}, as "
+        "the user who added the job. To read it on any node, add the job again with --shared-output, or set an "
+        "RPC token on every node"
+    ),
     OutputState.NOT_KEPT: "{node} has not kept this output{try_journal}",
     OutputState.NOT_ADDED: (
         "the job was not added with `polity job add` on {node}: check cron's mail or the journal there"

@@ -30,6 +30,7 @@ _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 class OutputState(StrEnum):
     SHOWN = "shown"
     PRIVATE = "private"
+    NOT_SHARED = "not_shared"
     NOT_KEPT = "not_kept"
     NOT_ADDED = "not_added"
     UNREADABLE = "unreadable"
@@ -84,7 +85,11 @@ def save(scheduler: Scheduler, job: JobDefinition, state_dir: str, slot: str, ta
 
 
 def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:
-    """Return what this node has kept of an attempt. Output that was private once stays private."""
+    """Return what this node has kept of an attempt. Output that was private once stays private.
+
+    Only a caller on this node passes `with_private`, and the files' permissions then decide. Without an RPC
+    token, any local user of any node could be asking the agent, so it serves only a job's shared output.
+    """
     found = find_job(role)
     if found is None or not found.job.belongs_to(settings):
         return Output(OutputState.NOT_ADDED)
@@ -101,6 +106,8 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
         return Output(OutputState.UNREADABLE)
     if output.state is OutputState.PRIVATE:
         return output._replace(state=OutputState.SHOWN) if with_private else Output(OutputState.PRIVATE)
+    if output.state is OutputState.SHOWN and not (with_private or settings.rpc_auth or job.shares_output):
+        return Output(OutputState.NOT_SHARED)
     return output
 
 

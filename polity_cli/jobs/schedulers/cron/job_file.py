@@ -50,7 +50,8 @@ class JobFile(NamedTuple):
         with suppress(ValueError, LookupError, TypeError, AttributeError):
             stored = json.loads(read(self.path))
             if job := JobDefinition.of(stored["args"]):
-                complete = job._replace(env=tuple(stored["env"]))
+                job = job.with_extra_args(stored.get("extra_args", ()))
+                complete = job._replace(env=tuple(stored["env"]), identity=str(stored.get("id", "")))
                 return complete if complete.env_names == job.env_names and not complete.lacks_values else None
         return None
 
@@ -75,4 +76,6 @@ class JobFile(NamedTuple):
 
 def text_of(job: JobDefinition) -> str:
     """Return the text of `JobFile.path`."""
-    return json.dumps({"args": job.args(), "env": job.env}, indent=1) + "\n"
+    optional = {"extra_args": job.extra_args(), "id": job.identity}
+    stored = {"args": job.args(), "env": job.env} | {key: value for key, value in optional.items() if value}
+    return json.dumps(stored, indent=1) + "\n"

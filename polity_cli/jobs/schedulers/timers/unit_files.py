@@ -25,6 +25,8 @@ from polity_cli.system.unit_files import args_of, command_line, read
 OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
 _REMOVING = ".service.removing"
+_EXTRA_ARGS = "X-PolityOptions"
+"""The setting for `JobDefinition.extra_args`. systemd ignores names that start with X-."""
 _STOP_TIMEOUT_S = 90
 """systemd's default stop timeout. --kill-grace is added to it, so that the job is not killed early."""
 _AFTER_BOOT = """# A run that catches up starts during the boot.
@@ -144,6 +146,8 @@ WantedBy=timers.target
     def _service_text(self, job: JobDefinition, program: str, start: str) -> str:
         stop_s = _STOP_TIMEOUT_S + float(job.options.get("kill_grace", 0))
         after_boot = _AFTER_BOOT if job.catches_up else ""
+        if extra_args := job.extra_args():
+            start += f"\n{_EXTRA_ARGS}={command_line(extra_args)}"
         return f"""{_HEADER}[Unit]
 Description=polity: the job {self.name}
 # At a shutdown the role is given back while Serf still runs.
@@ -194,5 +198,8 @@ def path_of(name: str) -> str:
 
 
 def _definition_in(path: str) -> JobDefinition | None:
-    match = re.search(r"\nExecStart=(.*)", read(path))
-    return JobDefinition.of(args_of(match[1])) if match else None
+    text = read(path)
+    command = re.search(r"\nExecStart=(.*)", text)
+    job = JobDefinition.of(args_of(command[1])) if command else None
+    extra = re.search(rf"\n{_EXTRA_ARGS}=(.*)", text)
+    return job.with_extra_args(args_of(extra[1])) if job and extra else job
