@@ -1,7 +1,7 @@
 """Keeps a scheduled job on the node that ran it last, by making the other nodes wait for a few seconds.
 
-After a failed run, its node waits instead. Otherwise the node whose cron is earliest would keep a job that
-always fails there.
+After a failed run, its node waits instead, and goes last in the queue. Otherwise the node with the earliest
+cron or the best priority would keep a job that always fails there.
 
 This is only a preference. The election still decides who runs a slot, so whatever cannot be found out in time
 simply ends the wait.
@@ -28,6 +28,7 @@ from polity_cli.system.clock import Deadline, monotonic
 from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
+_OTHERS = "the other nodes"
 _POLL_S = 1.0
 """How often to read the queue, because nothing announces that a favoured node has joined it.
 
@@ -43,6 +44,8 @@ class HeadStart:
         self._stop = stop
         self._limit = limit
         self._is_pending = _is_scheduled(spec)
+        self.goes_last = False
+        """Whether this node's last run has failed, and a node with a worse priority wants the job."""
 
     def give(self, session: Session, spec: RunSpec, priority: int) -> None:
         """Wait until a favoured node has the role, or has had its chance. Raises SerfError, LedgerError."""
@@ -60,7 +63,8 @@ class HeadStart:
             )
             if favoured := _favoured(session, last):
                 logger.debug("%s: giving %s a head start", spec.role, favoured)
-                self._wait(session, spec, current, priority, deadline)
+                outranks_another = self._wait(session, spec, current, priority, deadline)
+                self.goes_last = outranks_another and favoured == _OTHERS
 
     def _from_quorum(
         self, session: Session, spec: RunSpec, deadline: Deadline
@@ -76,16 +80,19 @@ class HeadStart:
 
     def _wait(
         self, session: Session, spec: RunSpec, before: Tenure, priority: int, deadline: Deadline
-    ) -> None:
-        """Wait until the role is won, a node with a worse priority asks for it, or the deadline passes."""
+    ) -> bool:
+        """Wait until the role is won or the deadline passes. Return True once a worse priority asks for it."""
         with closing(self._client.follow(session.node, [spec.role], self._stop)) as follower:
             while deadline.left_s() and not self._stop.is_set():
                 has_changed = follower.wait(min(_POLL_S, deadline.left_s()))
                 # Only a run with --wait joins the queue, or has a priority.
                 if deadline.left_s() and (has_changed or spec.wait):
                     queue = queue_of(session, spec.role, deadline=deadline)
-                    if queue is None or _is_won(spec, before, queue) or _outranks(priority, queue):
-                        return
+                    if queue is None or _is_won(spec, before, queue):
+                        break
+                    if _outranks(priority, queue):
+                        return True
+        return False
 
 
 def _is_scheduled(spec: RunSpec) -> bool:
@@ -128,7 +135,7 @@ def _favoured(session: Session, last: SlotRun | None) -> str | None:
     if last is None or last.node is None:
         return None
     if last.node == session.node:
-        return None if last.is_good else "the other nodes"
+        return None if last.is_good else _OTHERS
     if last.is_good and session.status_of([last.node]).get(last.node) == MemberStatus.ALIVE:
         return last.node
     return None

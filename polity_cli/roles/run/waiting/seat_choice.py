@@ -82,6 +82,8 @@ class SeatChooser:
         configured = policy.priority if policy else 0
         priority = priority_of(session.node, configured, spec.prefer, is_unfit=self._reporter.is_unfit)
         self._head_start.give(session, spec, priority)
+        if self._head_start.goes_last:
+            priority = priority_of(session.node, configured, spec.prefer, is_unfit=True)
         check_node = partial(self._checks.while_waiting, session, spec, policy)
         try:
             seat = self._waiter.choose_seat(session, spec, priority, check_node)

@@ -159,8 +159,14 @@ def test_the_job_leaves_a_failing_node_that_always_asks_first(play, wait):
     assert with_an_early_failing_node(play, wait) == "n0 n1 n1"
 
 
-def test_a_failing_node_with_a_better_priority_keeps_the_job(play):
-    assert with_an_early_failing_node(play, priorities={"n0": 0, "n1": 1}) == "n0 n0 n0"
+def with_a_failing_preferred_node(play, on_time="0", late="1"):
+    later = (minute(number, on_time, late, wait=True) for number in (1, 2, 3))
+    return nodes_of(play(minute(0, "0"), *later, failing=["n0"], priorities={"n0": 0, "n1": 1}))
+
+
+@pytest.mark.parametrize(("on_time", "late"), [("0", "1"), ("1", "0"), ("01", "")])
+def test_a_failing_node_with_a_better_priority_alternates_with_another(play, on_time, late):
+    assert with_a_failing_preferred_node(play, on_time, late) == "n0 n1 n0 n1"
 
 
 def test_a_failing_node_runs_the_job_again_if_no_other_node_asks(play):
@@ -252,3 +258,8 @@ def test_an_injected_bug_that_ignores_priorities_is_found(play, monkeypatch):
     monkeypatch.setattr(head_start, "_outranks", lambda *_: False)
     node, after_s = with_priorities(play, n0=1, n1=0)[1]
     assert node == "n0" or after_s >= HEAD_START_S
+
+
+def test_an_injected_bug_that_keeps_the_priority_of_a_failing_node_is_found(play, monkeypatch):
+    monkeypatch.setattr(head_start.HeadStart, "goes_last", property(lambda _: False, lambda *_: None), False)
+    assert with_a_failing_preferred_node(play) == "n0 n0 n0 n0"
