@@ -42,7 +42,7 @@ class JobRunner:
             self._command_class = import_module("polity_cli.jobs.running.service_command").ServiceCommand
         preload()
         os.environ["CRON_TZ"] = stored.job.schedule.zone
-        self.spec: RunSpec = run_of(stored.job)
+        self.spec: RunSpec = run_of(stored.job, leaves_daemons=stored.scheduler.leaves_daemons)
 
     @property
     def is_due(self) -> bool:

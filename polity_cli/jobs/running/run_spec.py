@@ -13,12 +13,12 @@ from polity_cli.roles.run.slots.cron import current_datetime, schedule_of, slot_
 from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSpec, RunSpec, Slot
 
 
-def run_of(job: JobDefinition) -> RunSpec:
-    """Return the run for the job's latest slot. Raises BadInput."""
+def run_of(job: JobDefinition, *, leaves_daemons: bool = False) -> RunSpec:
+    """Return the run for the job's latest slot. `leaves_daemons` is that of its scheduler. Raises BadInput."""
     try:
         if unknown := job.options.keys() - {*RUN_OPTIONS, *LOCATION}:
             raise ValueError(f"{', '.join(sorted(unknown))} is unknown")
-        return _run_of(job)
+        return _run_of(job, leaves_daemons)
     except BadInput:
         raise
     except ValueError as error:
@@ -28,7 +28,7 @@ def run_of(job: JobDefinition) -> RunSpec:
         ) from None
 
 
-def _run_of(job: JobDefinition) -> RunSpec:
+def _run_of(job: JobDefinition, leaves_daemons: bool) -> RunSpec:
     def duration_s(name: str, default_s: float) -> float:
         return seconds(job.options.get(name, default_s))
 
@@ -57,8 +57,8 @@ def _run_of(job: JobDefinition) -> RunSpec:
         tuple(option_args(job.location)),
         Signals(int(job.options.get("stop_signal", Signals.SIGTERM))),
         duration_s("linger", LINGER_S),
-        # systemd would stop the daemons with the job's unit, but only after the role has been released.
-        leaves_daemons=False,
+        leaves_daemons=leaves_daemons,
+        ignores_daemons=leaves_daemons,
     )
     return RunSpec(
         job.role,

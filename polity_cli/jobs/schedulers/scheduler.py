@@ -57,6 +57,8 @@ class Scheduler(ABC):
 
     has_journal: bool
     """Whether the journal has the whole output of each run."""
+    leaves_daemons: bool
+    """Whether a daemon that a job has started can outlive the run."""
     implied_options: frozenset[str]
     """The options whose values the scheduler dictates, so that a repeated `polity job add` may omit them."""
 

@@ -128,6 +128,8 @@ class CommandSpec(NamedTuple):
     """Whether all background processes are spared if the command exits, and daemons if it is interrupted."""
     leaves_daemons: bool = True
     """Whether a lock or a job spares daemons (`process/daemons.py`) if the command exits by itself."""
+    ignores_daemons: bool = False
+    """Whether a job that `leaves_daemons` also neither waits for them nor reports them, as cron does."""
     changes_user: bool = False
     """Whether the command is known to run as a user whose processes polity cannot stop."""
 

@@ -47,6 +47,7 @@ class CronScheduler(Scheduler):
     """The jobs of the agent's user, and those of root on a machine without systemd."""
 
     has_journal = False
+    leaves_daemons = True
     implied_options = frozenset({"--time-zone"})
 
     @override

@@ -36,6 +36,7 @@ class TimerScheduler(Scheduler):
     """Root's jobs on a machine with systemd. `unit_files.py` describes their units."""
 
     has_journal = True
+    leaves_daemons = False  # systemd would stop them with the unit, but only after the role has been released
     implied_options = frozenset()
 
     @override

@@ -381,13 +381,17 @@ class Runner:
         spec = self._held.spec
         if spec.is_job:
             self._has_stopped_children = self._command.linger_s > 0
+            advice = "To keep a server running, start it through systemd"
+            if self._command.leaves_daemons:
+                advice = (
+                    f"Use --linger (currently {self._command.linger_s:.10g} s) to give them more time; "
+                    "--max-runtime and stop requests still apply"
+                )
             logger.warning(
-                "the command of %s exited but left background processes, which polity is stopping: %s. Use "
-                "--linger (currently %.10g s) to give them more time; --max-runtime and stop requests "
-                "still apply",
+                "the command of %s exited but left background processes, which polity is stopping: %s. %s",
                 spec.role,
                 names,
-                self._command.linger_s,
+                advice,
             )
             return
         self._has_detached = spec.is_service

@@ -51,6 +51,8 @@ class RunningCommand:
         self._forwarded_s: dict[int, float] = {}
         """When `signal` was last called with each signal, before TERM was replaced."""
         self.got_stop_signal = False
+        self.trusts_hidden_daemons = False
+        """The argument for `without_daemons`."""
 
     def has_ended(self) -> bool:
         """Return whether the command's first process has ended.
@@ -95,11 +97,11 @@ class RunningCommand:
 
     def unfinished(self, running: Collection[int]) -> list[int]:
         """Return those of the `running` processes that are not daemons (`daemons.py`)."""
-        if unfinished := without_daemons(running, self._sessions):
+        if unfinished := without_daemons(running, self._sessions, self.trusts_hidden_daemons):
             return unfinished
         # A process may have started another one and ended during the search, which a daemon hides.
         adopted = filter(processes.is_running, set(processes.children(os.getpid())) - {self.pid})
-        return without_daemons({*running, *adopted}, self._sessions)
+        return without_daemons({*running, *adopted}, self._sessions, self.trusts_hidden_daemons)
 
     def note_su_sessions(self) -> None:
         """Count the sessions of any running `su` as the command's own, also after it has exited."""

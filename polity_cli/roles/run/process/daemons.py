@@ -32,14 +32,17 @@ class _PipeEnd(NamedTuple):
         return self._replace(is_for_writing=not self.is_for_writing)
 
 
-def without_daemons(pids: Collection[int], sessions: Collection[int]) -> list[int]:
+def without_daemons(
+    pids: Collection[int], sessions: Collection[int], trusts_hidden: bool = False
+) -> list[int]:
     """Return the processes that are in one of the command's `sessions`, and serve no daemon.
 
-    One that has just exited is included, because it may have started another.
+    One that has just exited is included, because it may have started another. With `trusts_hidden`, a process
+    in another session is a daemon if this user cannot see its streams.
     """
     session_of = {pid: processes.session_of(pid) for pid in pids}
     others = {pid: session for pid, session in session_of.items() if session and session not in sessions}
-    own_sessions = {*sessions, *_unfinished_sessions(others), None}
+    own_sessions = {*sessions, *_unfinished_sessions(others, trusts_hidden), None}
     in_session = [pid for pid in pids if session_of[pid] in own_sessions]
     daemons = set(pids).difference(in_session)
     if not (in_session and daemons):
@@ -64,7 +67,7 @@ def with_su_sessions(subreaper: int, sessions: Collection[int]) -> set[int]:
     return own
 
 
-def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
+def _unfinished_sessions(session_of: Mapping[int, int], trusts_hidden: bool) -> set[int]:
     """Return the sessions whose leader has exited, and left unfinished processes.
 
     A daemon leads its session. One that forks twice does not, but it detaches its standard streams. The
@@ -72,10 +75,13 @@ def _unfinished_sessions(session_of: Mapping[int, int]) -> set[int]:
     """
     killed = filter(processes.is_being_killed, set(session_of.values()))
     leaderless = {pid: session for pid, session in session_of.items() if session not in session_of}
-    return {*killed, *(session for pid, session in leaderless.items() if _may_be_attached(pid))}
+    return {
+        *killed,
+        *(session for pid, session in leaderless.items() if _may_be_attached(pid, trusts_hidden)),
+    }
 
 
-def _may_be_attached(pid: int) -> bool:
+def _may_be_attached(pid: int, trusts_hidden: bool) -> bool:
     """Return False if all standard streams of a process are known to be closed or /dev/null."""
     for fd in range(3):
         try:
@@ -84,7 +90,7 @@ def _may_be_attached(pid: int) -> bool:
         except FileNotFoundError:
             continue
         except OSError:
-            return True
+            return not trusts_hidden
     return False
 
 

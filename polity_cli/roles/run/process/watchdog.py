@@ -26,7 +26,8 @@
 
 Wherever the command would get TERM, it gets the run's stop signal. Background processes may keep running
 for `linger_s` after the command exits, under the same deadline and the same orders. `leaves_daemons` and
-`leaves_running` exempt some of them from the stop, but never after `stop`, `end` or the deadline.
+`leaves_running` exempt some of them from the stop, but after `stop`, `end` or the deadline only with
+`ignores_daemons`.
 
 The watchdog enforces the deadline, so the command cannot overrun it even if the runner hangs, is frozen or
 was killed. If the pipe closes without `done`, the runner is dead: the watchdog stops the command, and then
@@ -139,6 +140,8 @@ class Assignment(NamedTuple):
     invocation_id: str = ""
     is_job: bool = False
     """Whether `linger_s` also applies to daemons, and after a crash. Both may involve a job's mailer."""
+    ignores_daemons: bool = False
+    """Whether daemons no longer matter once the command has exited by itself, whatever happens then."""
     halts: bool = False
     """Whether the node keeps the role if the runner dies (`run/halts.py`)."""
 
@@ -275,6 +278,7 @@ class _CommandWatchdog:
         ended_by_itself = command.has_ended() and not command.got_stop_signal
         if self._assignment.leaves_daemons and command.has_exited_by_itself():
             self._may_spare_daemons = True
+            command.trusts_hidden_daemons = self._assignment.ignores_daemons
         if self._assignment.leaves_running and not self._must_stop and command.has_exited_by_itself():
             self._end_suspension()
             command.disown()
@@ -293,7 +297,10 @@ class _CommandWatchdog:
         return self._assignment.linger_s > 0 and (self._assignment.is_job or not command.killed_by())
 
     def _spares_daemons(self) -> bool:
-        return self._may_spare_daemons and not self._must_stop_all
+        return self._may_spare_daemons and (self._assignment.ignores_daemons or not self._must_stop_all)
+
+    def _waits_for_daemons(self) -> bool:
+        return self._assignment.is_job and not (self._assignment.ignores_daemons and self._spares_daemons())
 
     def _find_processes(self, command: RunningCommand) -> _ProcessSearch:
         started_s = boottime_s()
@@ -306,7 +313,7 @@ class _CommandWatchdog:
         """Let these processes outlive the watchdog. A daemon's proxy is still in the command's group."""
         if daemons:
             command.disown()
-            if not self._assignment.leaves_running:
+            if not (self._assignment.leaves_running or self._assignment.ignores_daemons):
                 self._report(WatchdogEvent.SPARED, _names(sorted(daemons)))
 
     def _note_unspared(self, command: RunningCommand) -> None:
@@ -392,7 +399,7 @@ class _CommandWatchdog:
         command.reap_orphans()
         while running := command.running():
             unfinished = command.unfinished(running)
-            if not (unfinished or assignment.is_job):
+            if not (unfinished or self._waits_for_daemons()):
                 break
             names = _names(unfinished or running)  # before a signal ends them
             now_s = boottime_s()

@@ -126,5 +126,6 @@ def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignmen
         is_on_terminal=lock.is_on_terminal,
         invocation_id=lock.invocation.id if lock.invocation else "",
         is_job=spec.is_job,
+        ignores_daemons=spec.command.ignores_daemons,
         halts=spec.releases_on_success,
     )
