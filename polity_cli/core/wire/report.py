@@ -193,6 +193,8 @@ class WorkReport(NamedTuple):
     with_service: str = ""
     children_ended_in: str = ""
     """The latest slot, with its attempt, in which polity had to stop processes that the job left behind."""
+    stuck_in: str = ""
+    """The latest slot, with its attempt, whose run had to wait for a process that polity cannot kill."""
     retries: int = 0
     retry_delay_s: float = 0.0
     start_within_s: float = 0.0

@@ -122,6 +122,7 @@ class ReportStore:
                 called_at=now,
                 succeeded_at=new.succeeded_at or old.succeeded_at,
                 children_ended_in=new.children_ended_in or old.children_ended_in,
+                stuck_in=new.stuck_in or old.stuck_in,
             )
         elif not new.failure and (old.command, old.members) == (new.command, new.members):
             new = new._replace(failure=old.failure)
@@ -261,6 +262,7 @@ class ReportStore:
                 called_at=reported.called_at,
                 succeeded_at=reported.succeeded_at,
                 children_ended_in=reported.children_ended_in,
+                stuck_in=reported.stuck_in,
                 retries=reported.retries,
                 retry_delay_s=reported.retry_delay_s,
                 failure=timer_job.failure or reported.failure,

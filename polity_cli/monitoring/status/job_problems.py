@@ -43,7 +43,9 @@ def evaluate_job(
 ) -> tuple[ScheduledJob, list[Problem]]:
     """Return a job's row of the status, and its problems. Unless `is_time_known`, no job counts as late."""
     schedules = schedules_of(facts, now_s)
-    late = _late_run_problem(facts, schedules, now_s, reports) if is_time_known else None
+    late = _stuck_problem(facts)
+    if late is None and is_time_known:
+        late = _late_run_problem(facts, schedules, now_s, reports)
     state, problems = _state_and_problems(facts, schedules, late)
     job = _row(facts, state, schedules, now_s)
     problems += _lost_result_warning(facts)
@@ -261,6 +263,23 @@ def _future_slot_problem(facts: RoleFacts, now_s: float) -> Problem | None:
         f"under a new name on all nodes and remove {role} with {_retiring_command(facts)}"
     )
     return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
+
+
+def _stuck_problem(facts: RoleFacts) -> Problem | None:
+    seat = facts.seats[0]
+    if not seat.runs or (run := seat.runs[0]).fate is not SlotOutcome.RUNNING:
+        return None
+    if not any((report.node, report.work.stuck_in) == (run.node, run.recorded) for report in facts.reported):
+        return None
+    text = (
+        f"{facts.role} cannot run again, because polity cannot stop a process of its run at {run.slot} on "
+        f"{run.node}"
+    )
+    hint = (
+        f"stop the job's processes on {run.node} as root. To let the next run start beside them, run "
+        f"`{recall_command(seat.name, seat.tenure)}`"
+    )
+    return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 
 def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | None:

@@ -35,6 +35,8 @@ class HeldRole(NamedTuple):
     confirmed_s: float = 0.0
     """When a quorum last confirmed the tenure, by `boottime_s`. 0 until the command may start."""
     on_phase: Callable[[Phase], object] = lambda phase: None
+    on_stuck: Callable[[], object] = lambda: None
+    """Reports that a job's run goes on, because one of its processes cannot be killed."""
     """A non-blocking callback for when the work is starting, up or stopping."""
 
     def session(self, limit_s: float, stop: Stop) -> AbstractContextManager[Session]:

@@ -15,7 +15,7 @@ from polity_cli.roles.run.halts import is_in_force
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.releasing import abandoned_roles
 from polity_cli.roles.run.run_locks import RunLock
-from polity_cli.roles.run.spec import RunSpec
+from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.stages import Locked, Permitted, Won
 from polity_cli.roles.run.use import check_no_election, record_use_if_held_permanently
 from polity_cli.roles.run.waiting.seat_choice import stored_spelling
@@ -100,6 +100,7 @@ def _begin_tenure(run: RunParts, session: Session, locked: Locked, tenure: Tenur
         session.voter_list(),
         locked.lock,
         on_phase=run.reporter.report_phase,
+        on_stuck=lambda: run.reporter.describe(stuck_in=slot_name(run.spec.slot)),
     )
     won = progress.stage = Won(held)
     run.reporter.report_phase(Phase.STARTING, seat=spec.role, term=tenure.term)

@@ -127,6 +127,8 @@ class Runner:
         """The command's first process, or 0 before its start."""
         self._ended: Ended | None = None
         self._has_survivors = False
+        self._stuck_until_s = -inf
+        """The latest time at which the watchdog was waiting, by right, for a process that it cannot kill."""
         self._has_detached = False
         self._has_stopped_children = False
         self._has_cut_unfinished = False
@@ -203,6 +205,8 @@ class Runner:
         self._alarm.set(boottime_s() + sleep_s)
         ready = dict(self._poller.poll())
         self._forward_signals()  # first, because the same signal may have ended the command or a check
+        if self._stuck_until_s > -inf and not self._holder.lost:
+            self._stuck_until_s = boottime_s()
         if self._watchdog.events in ready:
             self._read_events(orphans)
         if self._checker is not None and self._checker.results in ready:
@@ -370,11 +374,24 @@ class Runner:
                     self._held.spec.role,
                     " ".join(rest),
                 )
+            case WatchdogEvent.STUCK:
+                self._on_stuck(list(map(int, rest)))
             case WatchdogEvent.SURVIVORS:
                 self._has_survivors = True
                 logger.error("%s", cannot_kill_message(map(int, rest)))
             case WatchdogEvent.ENDED:
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
+
+    def _on_stuck(self, pids: list[int]) -> None:
+        """Keep the role for processes that cannot be killed, so that the job's next run cannot overlap them."""
+        self._stuck_until_s = boottime_s()
+        self._held.on_stuck()
+        logger.error(
+            "cannot kill %s, so this run of %s lasts until that has exited. To stop it, run `sudo kill %s`",
+            processes.describe(pids),
+            self._held.spec.role,
+            " ".join(map(str, pids)),
+        )
 
     def _on_left_behind(self, names: str) -> None:
         """Note that the watchdog stops these processes, which have outlived the command."""
@@ -473,7 +490,7 @@ class Runner:
     def _kill_deadline_s(self) -> float:
         """Return the time by which a working watchdog must have killed the command."""
         late_s = min(_WATCHDOG_LATE_S, _WATCHDOG_LATE_SHARE * self._bounds.lease_s)
-        return self._holder.kill_at_s + late_s
+        return max(self._holder.kill_at_s, self._stuck_until_s + KILL_TAKES_S) + late_s
 
     def _check_watchdog(self, orphans: Orphans) -> None:
         """Kill the command if the watchdog has missed the deadline, and the watchdog too if it is frozen."""

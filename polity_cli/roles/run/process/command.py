@@ -103,6 +103,10 @@ class RunningCommand:
         adopted = filter(processes.is_running, set(processes.children(os.getpid())) - {self.pid})
         return without_daemons({*running, *adopted}, self._sessions, self.trusts_hidden_daemons)
 
+    def in_own_sessions(self, pids: Collection[int]) -> list[int]:
+        """Return the processes that are certainly no daemons. One that has just exited may have a successor."""
+        return [pid for pid in pids if processes.session_of(pid) in (*self._sessions, None)]
+
     def note_su_sessions(self) -> None:
         """Count the sessions of any running `su` as the command's own, also after it has exited."""
         self._sessions = with_su_sessions(os.getpid(), self._sessions)

@@ -20,6 +20,7 @@
                      ◄────      cut PROCESSES      the same, with `linger_s`, for processes other than daemons
                      ◄────      stopped PROCESSES  it has stopped these despite `leaves_running`
                      ◄────      spared PROCESSES   these daemons keep running because of `leaves_daemons`
+                     ◄────      stuck PID...       these could not be killed, so `awaits_survivors` applies
                      ◄────      survivors PID...   these processes could not be killed
                      ◄────      ended STATUS       all is over; the status is that of waitpid(2)
     done             ────►                         the watchdog may exit
@@ -112,6 +113,7 @@ class WatchdogEvent(StrEnum):
     CUT = "cut"
     STOPPED = "stopped"
     SPARED = "spared"
+    STUCK = "stuck"
     SURVIVORS = "survivors"
     ENDED = "ended"
 
@@ -142,6 +144,8 @@ class Assignment(NamedTuple):
     """Whether `linger_s` also applies to daemons, and after a crash. Both may involve a job's mailer."""
     ignores_daemons: bool = False
     """Whether daemons no longer matter once the command has exited by itself, whatever happens then."""
+    awaits_survivors: bool = False
+    """Whether the command lasts while one of its processes cannot be killed, until `stop` or the deadline."""
     halts: bool = False
     """Whether the node keeps the role if the runner dies (`run/halts.py`)."""
 
@@ -238,6 +242,7 @@ class _CommandWatchdog:
         self._must_stop = False
         self._must_stop_all = False
         """Whether polity itself stops the command, because of a lost role, a time limit or a failed check."""
+        self._is_role_lost = False
         self._may_spare_daemons = assignment.leaves_running
         self._is_done = False
         self._is_exit_seen = False
@@ -496,20 +501,36 @@ class _CommandWatchdog:
         """Send SIGKILL until only spared processes are left, and report any others that survive."""
         self._note_unspared(command)
         give_up_at_s = boottime_s() + KILL_TAKES_S
+        is_stuck = False
         while found.to_stop:
             if found.spared:
                 processes.signal_all(found.to_stop, signal.SIGKILL)
             else:
                 command.kill()
-            self._wait_for_end(command, max(EXIT_POLL_S, found.took_s))
+            self._wait_for_end(command, max(_CHECK_STOPPED_S if is_stuck else EXIT_POLL_S, found.took_s))
             if self._is_done:
                 return
             found = self._find_processes(command)
-            if found.to_stop and boottime_s() >= give_up_at_s:
+            if not found.to_stop or boottime_s() < give_up_at_s:
+                continue
+            awaited = self._awaited_survivors(command, found.to_stop)
+            if not awaited:
                 self.survivors = found.to_stop
                 self._report(WatchdogEvent.SURVIVORS, *found.to_stop)
                 break
+            if not is_stuck:
+                self._report(WatchdogEvent.STUCK, *awaited[:_MAX_LISTED_PROCESSES])
+            is_stuck = True
         self._leave_daemons(command, found.spared)
+
+    def _awaited_survivors(self, command: RunningCommand, survivors: Collection[int]) -> list[int]:
+        """Return the survivors for which the run keeps its role. A possible daemon might never exit."""
+        if not self._assignment.awaits_survivors or self._is_role_lost or self.is_runner_dead:
+            return []
+        if boottime_s() >= self._deadline_s:
+            self._report(WatchdogEvent.STOPPING)
+            return []
+        return command.in_own_sessions(survivors)
 
     def _wait_for_end(self, command: RunningCommand, limit_s: float) -> None:
         """Process orders for up to `limit_s`, returning early if the command's first process exits."""
@@ -532,6 +553,7 @@ class _CommandWatchdog:
             limit_s = min(max(0.0, until_s - now_s), next_step_s)
         for order, *rest in list(self._next_orders(limit_s, exit_pidfd)):
             if order == WatchdogOrder.STOP:
+                self._is_role_lost = True
                 self._stop_now()
             elif order == WatchdogOrder.END and command is not None:
                 self._stop_now()

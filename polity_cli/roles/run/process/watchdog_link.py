@@ -127,5 +127,6 @@ def assignment_of(spec: RunSpec, node: str, lock: RunLock) -> watchdog.Assignmen
         invocation_id=lock.invocation.id if lock.invocation else "",
         is_job=spec.is_job,
         ignores_daemons=spec.command.ignores_daemons,
+        awaits_survivors=bool(spec.slot and spec.slot.line),  # its next run would start by itself
         halts=spec.releases_on_success,
     )
