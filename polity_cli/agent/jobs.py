@@ -3,14 +3,14 @@
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.transport.questions import Body, Topic
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.jobs.schedulers.names import OUTPUT_TOPIC, crontab_names, installed_names
+from polity_cli.jobs.schedulers.names import OUTPUT_TOPIC, may_have_jobs
 lazy from polity_cli.jobs.inventory import added_jobs
 lazy from polity_cli.jobs.results import output
 
 
 def job_reports(settings: Settings) -> list[WorkReport]:
     """Report the jobs that were set up with `polity job add`."""
-    if not installed_names() and not crontab_names():
+    if not may_have_jobs():
         return []
     return added_jobs(settings)
 

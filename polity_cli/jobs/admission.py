@@ -22,7 +22,7 @@ from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.running import program
 from polity_cli.jobs.schedulers.choice import stored_job
-from polity_cli.jobs.schedulers.scheduler import Warn
+from polity_cli.jobs.schedulers.scheduler import Scheduler, Warn
 from polity_cli.roles.run.slots.cron import current_datetime, slot_at
 from polity_cli.services.units.managed_service import service_of_role
 from polity_cli.services.units.resources import starters
@@ -35,16 +35,16 @@ _SYNTAX_CHECKING_SHELLS = "/bin/sh", "/bin/bash", "/usr/bin/bash"
 """The shells in which -n is known to check the syntax. It could mean anything to another program."""
 
 
-def check_command(job: JobDefinition, warn: Warn) -> None:
-    """Raise PolityError if the job's command cannot start. This sets our own PATH to that of a job."""
+def check_command(scheduler: Scheduler, job: JobDefinition, warn: Warn) -> None:
+    """Raise PolityError if the job's command cannot start."""
     if job.user is not None:
         environment.account_of(job.user)
     name = job.argv[0]
     shell_program = shutil.which(name)
-    os.environ["PATH"] = environment.PATH
-    job_program = shutil.which(name, path=job.variables.get("PATH"))
+    search_path = scheduler.search_path(job) or environment.PATH
+    job_program = shutil.which(name, path=job.variables.get("PATH", search_path))
     try:
-        program.check_startable(job)
+        program.check_startable(job, search_path)
     except PolityError as error:
         if isinstance(error, NotStarted) and not job_program:
             error.hint = _not_found_hint(name, shell_program) or error.hint

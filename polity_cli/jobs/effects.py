@@ -69,7 +69,7 @@ def describe_job_on_other_nodes(
             yield from _describe_other_schedule(job.schedule, schedule, nodes, now)
 
     command = command_hash(job)
-    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
+    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER and work.command}
     if nodes := [node for node, work in added.items() if work.command != command]:
         yield f"the job has a different command on {', '.join(nodes)}"
     if nodes := [node for node, work in others.items() if work.with_service != job.with_service]:
@@ -83,7 +83,7 @@ def mismatch_error(job: JobDefinition, others: Mapping[str, WorkReport], now: da
 
     Cron entries do not count, because a node cannot tell when one was deleted.
     """
-    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER}
+    added = {node: work for node, work in others.items() if work.origin == Origin.TIMER and work.command}
     schedules = {node: Schedule(work.line, work.zone) for node, work in added.items()}
     command = command_hash(job)
     same_command = [node for node, work in added.items() if work.command == command]

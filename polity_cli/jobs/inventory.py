@@ -1,4 +1,4 @@
-"""Lists this node's jobs for its status report. It only reads files, and raises no exceptions."""
+"""Lists this node's jobs for its status report. It raises no exceptions."""
 
 from collections.abc import Iterator
 
@@ -12,11 +12,12 @@ from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.comparison import shared_options
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.running import program
-from polity_cli.jobs.schedulers.choice import stored_jobs
-from polity_cli.jobs.schedulers.scheduler import JobProblem, Scheduler
+from polity_cli.jobs.schedulers.choice import SCHEDULERS, stored_jobs
+from polity_cli.jobs.schedulers.scheduler import JobProblem, OrphanEntry, Scheduler
 from polity_cli.monitoring.status.schedules import times_at
 from polity_cli.roles.run.slots.cron import zone_named
 from polity_cli.roles.run.slots.slot_user import command_digest
+from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import CommandSpec
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import time
@@ -24,7 +25,29 @@ from polity_cli.system.clock import time
 
 def added_jobs(settings: Settings) -> list[WorkReport]:
     """Report the jobs of this machine that belong to the agent with these settings."""
-    return [report_of(scheduler, job) for scheduler, job in stored_jobs() if job.belongs_to(settings)]
+    reports = [report_of(scheduler, job) for scheduler, job in stored_jobs() if job.belongs_to(settings)]
+    for scheduler in SCHEDULERS:
+        for orphan in scheduler.orphans():
+            if orphan.former is None or orphan.former.belongs_to(settings):
+                reports.append(_report_of_orphan(scheduler, orphan))
+    return reports
+
+
+def _report_of_orphan(scheduler: Scheduler, orphan: OrphanEntry) -> WorkReport:
+    """Report an entry without a definition. The failure includes its hint, because the job is not running."""
+    failure = "; ".join(orphan.problem)
+    if orphan.former is not None:
+        return report_of(scheduler, orphan.former)._replace(failure=failure)
+    return WorkReport(
+        orphan.name,
+        Kind.JOB,
+        Origin.TIMER,
+        line=orphan.line,
+        zone=zone_name(),
+        user=scheduler.owner(),
+        scheduled_at=int(time()),  # it may be left from a removed job, whose runs are not missed
+        failure=failure,
+    )
 
 
 def report_of(scheduler: Scheduler, job: JobDefinition) -> WorkReport:
@@ -93,8 +116,11 @@ def _may_be_on_shared_disk(job: JobDefinition) -> bool:
 
 def _missing_files(scheduler: Scheduler, job: JobDefinition) -> Iterator[JobProblem]:
     name = job.argv[0]
-    may_have_own_path = "/" not in name and scheduler.may_set_path(job)
-    if not may_have_own_path and program.is_missing(name, job.variables.get("PATH", environment.PATH)):
+    if "/" in name:
+        path: str | None = environment.PATH
+    else:
+        path = job.variables.get("PATH") if "PATH" in job.env_names else scheduler.search_path(job)
+    if path is not None and program.is_missing(name, path):
         yield "its program is missing or not executable", f"install {name}"
     if job.chdir and program.is_missing(job.chdir):
         yield "its working directory is missing", f"create {job.chdir}"

@@ -10,12 +10,15 @@ from polity_cli.jobs.schedulers.timers.timer_scheduler import runs_in_unit
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.services.units import job_lock
 from polity_cli.services.units.managed_service import ManagedService
+from polity_cli.system.shell import shell_word
 
 
 def check_not_running(scheduler: Scheduler, role: str) -> None:
     """Raise StillWorking if the job's command is running on this node."""
-    if stop_command := scheduler.stop_command(role):
-        raise _running_error(f"the job {role} is running", stop_command)
+    if scheduler.is_running(role):
+        raise _running_error(
+            f"the job {role} is running", f"polity job remove --interrupt {shell_word(role)}"
+        )
 
 
 def check_no_job_runs_with(service: ManagedService, role: str) -> None:

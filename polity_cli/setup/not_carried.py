@@ -11,10 +11,10 @@ from glob import glob
 
 from polity_cli.core.config.environment import config_paths
 from polity_cli.core.config.file import read_config
-from polity_cli.core.config.settings import DEFAULT_RPC_ADDR
-from polity_cli.errors import BadConfiguration
+from polity_cli.core.config.settings import DEFAULT_RPC_ADDR, load
+from polity_cli.errors import BadConfiguration, PolityError
 from polity_cli.jobs.definitions.definition import LOCATION, JobDefinition
-from polity_cli.jobs.schedulers.choice import SCHEDULERS
+from polity_cli.jobs.schedulers.choice import SCHEDULERS, jobs_of_other_user
 from polity_cli.jobs.schedulers.timers.unit_files import JobUnits
 from polity_cli.serf.config import read_serf_config
 from polity_cli.services.units.managed_service import ManagedService, SupervisorCommand
@@ -41,6 +41,7 @@ def not_carried(lines: Sequence[AddCommand]) -> list[str]:
         *_files_of_units(),
         *_stopped_supervisors(),
         *[*scheduler.not_exported() for scheduler in SCHEDULERS],
+        *_jobs_of_other_user(),
         *_files_for_jobs(),
         *_values_of_this_node(lines),
         *_configuration(lines),
@@ -115,6 +116,13 @@ def _stopped_supervisors() -> Iterator[str]:
         if systemd.is_down(state) or state["UnitFileState"] != UnitFileState.ENABLED:
             role = service.definition().role
             yield f"the supervisor of {role} is stopped or disabled here, but the script starts it"
+
+
+def _jobs_of_other_user() -> Iterator[str]:
+    with suppress(PolityError, OSError):  # `_configuration` reports settings that cannot be read
+        user, names = jobs_of_other_user(load())
+        if names:
+            yield f"the jobs in the crontab of {user}, who can export them: {', '.join(names)}"
 
 
 def _files_for_jobs() -> Iterator[str]:

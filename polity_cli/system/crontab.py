@@ -28,6 +28,10 @@ class CronUnavailable(Unfit):
     """This user cannot have a crontab."""
 
 
+class CronForbidden(CronUnavailable):
+    """This user may not use crontab(1). Cron still runs the entries from before that."""
+
+
 class CrontabText:
     """The lines of a crontab. Their numbers start at 0."""
 
@@ -120,12 +124,27 @@ def read_crontab() -> str:
     if re.search(r"no crontab for|can't open '[^']*': No such file", output):  # the second is BusyBox
         return ""
     if "not allowed" in output:
-        raise CronUnavailable("this user is not allowed to use cron")
+        raise CronForbidden("this user is not allowed to use cron")
     raise Unfit(f"`crontab -l` failed: {output}")
+
+
+def check_rewritable(listed: str) -> None:
+    """Raise Unfit if writing the result of `read_crontab` back could alter a line.
+
+    Debian's `crontab -l` prints a carriage return as \\r, and cron would then take that for part of the line.
+    """
+    for number, line in enumerate(listed.split("\n"), start=1):
+        if line.endswith("\\r"):
+            raise Unfit(
+                f"nothing was changed, because line {number} of your crontab ends with a carriage return, as "
+                "files from Windows do",
+                hint="remove those with `crontab -l | sed 's/\\\\r$//' | crontab -`, and repeat this command",
+            )
 
 
 def write_crontab(old: str, new: str) -> None:
     """Replace the crontab, unless someone has changed it since it was read. Raises Unfit."""
+    check_rewritable(old)
     if read_crontab() != old:
         raise Unfit("another program has just changed the crontab")
     done = _run_crontab("-", os.fsencode(new))

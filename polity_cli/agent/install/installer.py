@@ -42,7 +42,7 @@ from polity_cli.errors import PolityError, SerfTimeout, SerfUnreachable, SerfUnt
 from polity_cli.jobs.schedulers.choice import stored_jobs
 from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running
 from polity_cli.serf.process import bound_host
-from polity_cli.system.crontab import CronUnavailable, editing, write_crontab
+from polity_cli.system.crontab import CronUnavailable, check_rewritable, editing, write_crontab
 from polity_cli.system.programs import own_program, which
 from polity_cli.system.shell import shell_line
 from polity_cli.system.waits import waiting_for
@@ -68,6 +68,10 @@ def install(options: Options, report: Report) -> list[PolityError]:
         serf_status, warnings = _ask_serf(plan.settings, old if running else None)
         words = [*own_program(), "agent", *arguments_of(plan.options), "--detach"]
         new_crontab = installed.crontab.with_agent(installed.entries, words)
+        if new_crontab != installed.crontab.text and not unit.is_installed(
+            unit.unit_for(installed.namespace)
+        ):
+            check_rewritable(installed.crontab.text)
 
         is_changed = _save(plan, report)
         agent_unit, problem = _keep_running(plan, installed, new_crontab, report)

@@ -110,7 +110,7 @@ def add(
 def _carry_out(invocation: Invocation, scheduler: Scheduler, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
     on_calendar(job.schedule, current_datetime(UTC))  # this also rejects syntax that cron does not support
-    admission.check_command(job, _warn)
+    admission.check_command(scheduler, job, _warn)
     for warning in environment_warnings(invocation.settings, "the job"):
         _warn(warning)
     choice.check_may_add(scheduler, job.role, invocation.settings, _warn, dry_run=dry_run)

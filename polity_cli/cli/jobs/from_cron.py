@@ -13,6 +13,7 @@ from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.running import program
 from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.schedulers.choice import CRONTAB, StoredJob
+from polity_cli.jobs.schedulers.cron.checks import why_undefined
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
 from polity_cli.system.shell import shell_word
 
@@ -25,14 +26,12 @@ def from_cron(name: str, report: str | None) -> int:
     file = JobFile(name)
     job = file.definition()
     if job is None:
-        raise Unfit(
-            f"the job {name} cannot start, because {file.path} is missing or damaged",
-            hint="run `polity job add` again, or delete the entry with `crontab -e`. If this machine was "
-            "renamed, give the directory in that path its new name",
-        )
+        problem, hint = why_undefined(file)
+        raise Unfit(f"the job {name} cannot start, because {problem}", hint=hint)
     if report is None:
         file.note_start()
-    os.environ["PATH"] = environment.PATH
+    inherited_path = "" if program.changes_user(job.user) else os.environ.get("PATH", "")
+    os.environ["PATH"] = environment.search_path(inherited_path)
     runner = JobRunner(StoredJob(CRONTAB, job), _command_of, report)
     if report:
         return runner.run_and_forward()
@@ -40,9 +39,11 @@ def from_cron(name: str, report: str | None) -> int:
 
 
 def _command_of(job: JobDefinition) -> tuple[str, ...]:
-    if not program.changes_user(job.user):  # cron has already prepared this user's environment
-        job = job._replace(has_cron_environment=False, has_cron_umask=False)
-    return program.with_errors_on_stdout(program.command_of(job))
+    if program.changes_user(job.user):  # root's crontab may have passwords
+        argv = program.command_without_inherited_variables(job)
+    else:  # cron has already prepared this user's environment
+        argv = program.command_of(job._replace(has_cron_environment=False, has_cron_umask=False))
+    return program.with_errors_on_stdout(argv)
 
 
 def _run_for_mail(runner: JobRunner, job: JobDefinition) -> int:

@@ -87,4 +87,6 @@ def _command(job: ListedJob) -> str:
         return shell_line(job.argv)
     if not job.is_added:
         return "(started by `polity run`)"
+    if job.is_on_this_node and len(job.problems) == len(job.nodes):
+        return "(unknown)"
     return "(added by another user)" if job.is_on_this_node else "(not on this node)"

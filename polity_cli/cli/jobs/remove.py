@@ -28,21 +28,24 @@ from polity_cli.jobs.schedulers.choice import check_not_of_other_user, find_remo
     example="polity job remove backup",
 )
 @click.argument("role")
+@click.option("--interrupt", "interrupts", is_flag=True, help="Stop the job's command if it is running here.")
 @dry_run_option
 @json_option
-def remove(role: str, dry_run: bool, as_json: bool) -> int:
+def remove(role: str, interrupts: bool, dry_run: bool, as_json: bool) -> int:
     """Remove a job from this node. This deletes its timer or cron entry, and its saved output.
 
-    The command refuses while the job's command is running on this node.
+    Without --interrupt, it refuses while the job's command is running on this node.
 
     If all other nodes confirm that they do not have the job, its role is also retired, as with `polity
     forget`.
     """
     with open_invocation("job remove", Options(as_json=as_json)) as invocation:
-        return invocation.report(_carry_out(invocation, check_role(role), dry_run=dry_run))
+        return invocation.report(
+            _carry_out(invocation, check_role(role), interrupts=interrupts, dry_run=dry_run)
+        )
 
 
-def _carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
+def _carry_out(invocation: Invocation, role: str, *, interrupts: bool, dry_run: bool) -> Answer:
     data: dict[str, object] = {"role": role, "files": [], "retired": False}
     found = find_removable(role)
     if found is None:
@@ -50,7 +53,8 @@ def _carry_out(invocation: Invocation, role: str, *, dry_run: bool) -> Answer:
         return Answer({"outcome": "not_added", **data}, f"the job {role} was not added on this node")
     scheduler, plan = found
     data["files"] = plan.files.paths
-    check_not_running(scheduler, role)
+    if not interrupts:
+        check_not_running(scheduler, role)
     if dry_run:
         return preview(data, plan.files, [plan.effect])
 

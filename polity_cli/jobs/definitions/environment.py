@@ -23,8 +23,13 @@ _MAX_FILE_BYTES = 1 << 17
 _NAME = r"[A-Za-z_][A-Za-z0-9_]*"
 _LINE = re.compile(rf"\s*(?:export )?({_NAME})=([^#\0]*)")
 """pam_env ends a value at #, even within quotes."""
-_RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
+RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "POLITY_SLOT", "POLITY_ATTEMPT"
 """These are reserved, because `roles/run/releasing/abandoned_roles.py` finds leftover processes by them."""
+
+
+def search_path(inherited: str) -> str:
+    """Return the PATH of a job that inherits this one. Cron's default adds nothing, so it changes no order."""
+    return PATH if set(inherited.split(":")) <= {*PATH.split(":"), ""} else f"{inherited}:{PATH}"
 
 
 def account_of(user: str) -> pwd.struct_passwd:
@@ -45,7 +50,7 @@ def check_assignment(assignment: str) -> None:
             f"--env {name!r} does not set a variable",
             hint="write NAME=VALUE, with letters, digits and _ in the name, and one --env for each variable",
         )
-    if name in _RESERVED_NAMES:
+    if name in RESERVED_NAMES:
         raise BadInput(f"polity itself sets {name} for each run", hint="choose another name")
 
 
@@ -116,7 +121,7 @@ def system_variables(inherited: Container[str]) -> dict[str, str]:
     return {
         name: value
         for name, value in variables.items()
-        if name == "LANG" or not (name in inherited or name in _RESERVED_NAMES)
+        if name == "LANG" or not (name in inherited or name in RESERVED_NAMES)
     }
 
 

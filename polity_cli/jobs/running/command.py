@@ -5,6 +5,7 @@ from functools import partial
 from typing import override
 
 from polity_cli.core.client.session import Session
+from polity_cli.errors import Unfit
 from polity_cli.jobs.results import output
 from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.schedulers.choice import StoredJob
@@ -32,8 +33,13 @@ class CapturedCommand(SupervisedCommand):
     @override
     def run(self, held: Confirmed) -> Ended:
         save = partial(output.save, self._scheduler, self._job, self._state_dir, slot_name(held.spec.slot))
-        with self._scheduler.showing_run(self._job.role), self._capture.attempt(save):
-            return self._run_command(held)
+        with self._scheduler.showing_run(self._job.role):
+            try:  # either this sees a removal that is under way, or the removal sees this run
+                self._scheduler.check_still_added(self._job)
+            except Unfit as error:
+                return Ended(error.exit_code, unstarted=str(error))
+            with self._capture.attempt(save):
+                return self._run_command(held)
 
     def _run_command(self, held: Confirmed) -> Ended:
         return super().run(held)

@@ -4,14 +4,15 @@ import os
 import pwd
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.definitions.environment import PATH, account_of, system_variables
+from polity_cli.jobs.definitions.environment import PATH, RESERVED_NAMES, account_of, system_variables
 from polity_cli.jobs.running.limits import Limit, limits_of, own_limit
 from polity_cli.jobs.running.umask import cron_umask
+from polity_cli.roles.run.releasing.survivors import INVOCATION_VARIABLE
 from polity_cli.system import processes
 from polity_cli.system.log import logger
 from polity_cli.system.shell import shell_line
@@ -19,17 +20,17 @@ from polity_cli.system.shell import shell_line
 _CARRIER_PREFIX = "POLITY_ENV_"
 
 
-def command_of(job: JobDefinition) -> tuple[str, ...]:
+def command_of(job: JobDefinition, inherited: Container[str] = os.environ) -> tuple[str, ...]:
     """Return the command with which polity starts the job.
 
     Each tool in it execs the next. Only root can raise limits, so they come first. The variables come last,
-    so that no LD_PRELOAD reaches a process of root. The command needs `carriers_of(job)` in its environment.
-    Raises BadInput.
+    so that no LD_PRELOAD reaches a process of root. The command needs `carriers_of(job)` in its environment,
+    beside the `inherited` variables. Raises BadInput.
     """
     public: dict[str, str] = {}
     prefix: list[str] = []
     if job.has_cron_environment:
-        public = system_variables(os.environ)
+        public = system_variables(inherited)
         prefix = _limits_prefix(_account_running(job))
     if job.has_cron_umask:
         prefix += _umask_prefix(_account_running(job))
@@ -39,6 +40,13 @@ def command_of(job: JobDefinition) -> tuple[str, ...]:
     if public or job.env or job.chdir or job.with_service:
         argv = with_environment(job, public)
     return *prefix, *as_user(job.user, argv)
+
+
+def command_without_inherited_variables(job: JobDefinition) -> tuple[str, ...]:
+    """Like `command_of`, but of this process's variables the job gets only those that polity sets."""
+    kept = {"PATH", "CRON_TZ", *RESERVED_NAMES, INVOCATION_VARIABLE, *carriers_of(job)}
+    unset = [f"--unset={name}" for name in os.environ if name not in kept]
+    return _tool_path("env"), *unset, "--", *command_of(job, kept)
 
 
 def _account_running(job: JobDefinition) -> pwd.struct_passwd:
@@ -138,12 +146,12 @@ def _tool_path(name: str) -> str:
     return shutil.which(name, path=PATH) or f"/usr/bin/{name}"
 
 
-def check_startable(job: JobDefinition) -> None:
+def check_startable(job: JobDefinition, search_path: str | None = None) -> None:
     """Raise PolityError if the job's command cannot start, because a failed start uses up a slot.
 
-    The program is looked up in the PATH of --env, or else in that of this process.
+    The program is looked up in the PATH of --env, or else in `search_path`, by default this process's.
     """
-    with _search_path(job.variables.get("PATH")):
+    with _search_path(job.variables.get("PATH", search_path)):
         processes.find_program(job.argv[0])
         path = shutil.which(job.argv[0]) or job.argv[0]
     if job.chdir and not os.path.isdir(job.chdir):

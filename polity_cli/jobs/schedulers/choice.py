@@ -10,7 +10,7 @@ from polity_cli.errors import Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.schedulers.cron.cron_scheduler import CronScheduler
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
-from polity_cli.jobs.schedulers.names import name_of
+from polity_cli.jobs.schedulers.names import crontab_names, name_of
 from polity_cli.jobs.schedulers.scheduler import RemovalPlan, Scheduler, Warn
 from polity_cli.jobs.schedulers.timers.timer_scheduler import TimerScheduler
 from polity_cli.serf.listener import account_name
@@ -54,10 +54,9 @@ def stored_jobs() -> list[StoredJob]:
 
 def find_removable(role: str) -> tuple[Scheduler, RemovalPlan] | None:
     """Return the scheduler that has anything left of this job, and what removing it would change."""
-    for scheduler in (CRONTAB, TIMERS):
-        if plan := scheduler.plan_removal(role):
-            return scheduler, plan
-    return None
+    found = [(scheduler, plan) for scheduler in (CRONTAB, TIMERS) if (plan := scheduler.plan_removal(role))]
+    found.sort(key=lambda pair: not pair[1].files.paths)  # a job comes before the remains of another
+    return found[0] if found else None
 
 
 def scheduler_for_new_jobs(settings: Settings) -> Scheduler:
@@ -125,6 +124,12 @@ def check_not_of_other_user(role: str, settings: Settings) -> None:
         raise Unfit(
             f"{role} is a job in the crontab of {user} on this node", hint=f"run this command as {user}"
         )
+
+
+def jobs_of_other_user(settings: Settings) -> tuple[str, list[str]]:
+    """Return the agent's user and the jobs in that user's crontab, unless they are this user's own."""
+    user = _other_agent_user(settings)
+    return (user, crontab_names(os.path.expanduser(f"~{user}"))) if user else ("", [])
 
 
 def _other_agent_user(settings: Settings) -> str | None:

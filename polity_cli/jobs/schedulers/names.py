@@ -44,14 +44,24 @@ def installed_names() -> list[str]:
     return [file.removeprefix(UNIT_PREFIX).removesuffix(".service") for file in files]
 
 
+def crontab_root(home: str = "") -> str:
+    """Return the directory that has the `crontab_folder` of each host name."""
+    return f"{home or own_home()}/.local/state/polity/jobs"
+
+
 def crontab_folder(home: str = "") -> str:
     """Return the directory with the jobs of a user's crontab, by default of this user's.
 
     Hosts may share a home directory, but not a crontab. XDG_STATE_HOME is ignored, because cron lacks it.
     """
-    return f"{home or own_home()}/.local/state/polity/jobs/{escaped(os.uname().nodename)}"
+    return f"{crontab_root(home)}/{escaped(os.uname().nodename)}"
 
 
-def crontab_names() -> list[str]:
-    """Return the name of each job in this user's crontab."""
-    return sorted(map(os.path.dirname, glob(f"*/{DEFINITION_FILE}", root_dir=crontab_folder())))
+def crontab_names(home: str = "") -> list[str]:
+    """Return the name of each job that is stored for a user's crontab, by default for this user's."""
+    return sorted(map(os.path.dirname, glob(f"*/{DEFINITION_FILE}", root_dir=crontab_folder(home))))
+
+
+def may_have_jobs() -> bool:
+    """Return False if this process can find no job, not even an entry that has lost its definition."""
+    return bool(installed_names()) or os.path.isdir(crontab_root())

@@ -48,6 +48,16 @@ class JobInspection(NamedTuple):
     problems: Sequence[JobProblem]
 
 
+class OrphanEntry(NamedTuple):
+    """An entry that starts the job `name` on the schedule `line`, although that job has no definition."""
+
+    name: str
+    line: str
+    problem: JobProblem
+    former: JobDefinition | None
+    """The definition that is stored under another host name, if any."""
+
+
 class Scheduler(ABC):
     """Stores this node's jobs, and starts `polity` for each of them at its scheduled times.
 
@@ -107,9 +117,10 @@ class Scheduler(ABC):
 
     @abstractmethod
     def remove(self, role: str) -> JobDefinition | None:
-        """Stop scheduling the job, delete its files and output, and return its definition. Raises Unfit.
+        """Stop scheduling the job, interrupt its run, delete its files and output, and return its definition.
 
         A note keeps the definition until `finish_removal`, so that a repeated removal can retire the role.
+        Raises PolityError.
         """
 
     @abstractmethod
@@ -121,6 +132,10 @@ class Scheduler(ABC):
         """Yield why the scheduler may not start the job. This is quick enough for each report."""
 
     @abstractmethod
+    def orphans(self) -> Iterator[OrphanEntry]:
+        """Yield the entries that cannot start their job. This is quick enough for each report."""
+
+    @abstractmethod
     def inspect(self) -> Iterator[JobInspection]:
         """Check each job more thoroughly than `problems`, for `polity doctor`."""
 
@@ -129,16 +144,16 @@ class Scheduler(ABC):
         """Yield a note on each setting of the jobs that their `polity job add` commands do not reproduce."""
 
     @abstractmethod
-    def may_set_path(self, job: JobDefinition) -> bool:
-        """Return whether the job may get a PATH that this process does not know."""
+    def search_path(self, job: JobDefinition) -> str | None:
+        """Return the job's PATH unless --env sets one, or None if this process cannot know it."""
 
     @abstractmethod
     def env_hashes(self, job: JobDefinition) -> tuple[str, ...]:
         """Return the hashes of the job's --env values, even if this process cannot read the values."""
 
     @abstractmethod
-    def stop_command(self, role: str) -> str | None:
-        """Return the command that interrupts the job, or None if its command is not running here.
+    def is_running(self, role: str) -> bool:
+        """Return whether the job's command is running on this node.
 
         A runner that only waits for its turn does not count. This asks neither Serf nor the voters.
         """
@@ -158,7 +173,7 @@ class Scheduler(ABC):
 
     @abstractmethod
     def showing_run(self, role: str) -> AbstractContextManager[None]:
-        """Return a block in which `stop_command` finds this process, which runs the job's command."""
+        """Return a block in which `is_running` finds this process, which runs the job's command."""
 
     @abstractmethod
     def make_output_folder(self, role: str) -> bool:

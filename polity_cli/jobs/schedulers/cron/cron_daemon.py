@@ -36,14 +36,18 @@ def is_cron_running() -> bool:
 
 def default_environment() -> dict[str, str]:
     """Return the variables of an entry in a crontab that sets none."""
-    environ = system_variables(inherited=())
-    keeps_path = "PATH" in environ and "-P" in (_daemon_arguments() or ())  # as on Ubuntu
-    return environ | {
-        "PATH": environ["PATH"] if keeps_path else _DEFAULT_PATH,
+    return system_variables(inherited=()) | {
+        "PATH": default_path(),
         "HOME": expand_home("~"),
         "LOGNAME": account_name(os.geteuid()) or str(os.geteuid()),
         "SHELL": "/bin/sh",
     }
+
+
+def default_path() -> str:
+    """Return the PATH of an entry in a crontab that sets none."""
+    path = system_variables(inherited=()).get("PATH")
+    return path if path is not None and "-P" in (_daemon_arguments() or ()) else _DEFAULT_PATH  # as on Ubuntu
 
 
 def why_broken(program: str, variables: Mapping[str, str]) -> str:

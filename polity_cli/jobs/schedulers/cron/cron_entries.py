@@ -11,9 +11,9 @@ from contextlib import suppress
 from polity_cli.errors import Unfit
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.schedulers.cron.cron_daemon import default_environment
+from polity_cli.jobs.schedulers.cron.entry_schedule import entry_schedule
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
 from polity_cli.jobs.schedulers.names import name_of
-from polity_cli.roles.run.slots.cron import schedule_of
 from polity_cli.system.crontab import (
     CrontabText,
     command_line,
@@ -21,23 +21,42 @@ from polity_cli.system.crontab import (
     read_crontab,
 )
 
+_STARTS_JOB = re.compile(r"\s*[^#\s].*\sjob\s+from-cron\s+([\w.-]+)")
 _ENTRY = entry_pattern(r"job \s+ from-cron \s+ [\w.-]+")
+
+
+def lines_by_name(crontab: CrontabText) -> dict[str, list[int]]:
+    """Return the numbers of the lines that start each job."""
+    lines: dict[str, list[int]] = {}
+    for number, line in enumerate(crontab.lines):
+        if "from-cron" in line and (match := _STARTS_JOB.match(line.partition(" #")[0])):
+            lines.setdefault(match[1], []).append(number)
+    return lines
 
 
 def entries_in(crontab: CrontabText, name: str) -> dict[int, re.Match[str]]:
     """Return a job's entries by line. Raises Unfit if one cannot be edited safely."""
-    starts_job = re.compile(rf"\s*[^#\s].*\sjob\s+from-cron\s+{re.escape(name)}(?![\w.-])")
     entries = {}
-    for number, line in enumerate(crontab.lines):
-        if starts_job.match(line.partition(" #")[0]):
-            match = _ENTRY.fullmatch(line)
-            if match is None:
-                raise Unfit(
-                    f"line {number + 1} of your crontab does more than start the job {name}",
-                    hint="run `crontab -e` to simplify or delete that line, and repeat this command",
-                )
-            entries[number] = match
+    for number in lines_by_name(crontab).get(name, ()):
+        match = _ENTRY.fullmatch(crontab.lines[number])
+        if match is None:
+            raise Unfit(
+                f"line {number + 1} of your crontab does more than start the job {name}",
+                hint="run `crontab -e` to simplify or delete that line, and repeat this command",
+            )
+        entries[number] = match
     return entries
+
+
+def schedule_in(line: str) -> str:
+    """Return the schedule with which a line of a crontab begins."""
+    words = line.split()
+    return words[0] if words[0].startswith("@") else " ".join(words[:5])
+
+
+def variables_of(crontab: CrontabText, name: str) -> dict[str, str]:
+    """Return the variables that the crontab sets for a job's entry, or for a new one."""
+    return crontab.variables(min(lines_by_name(crontab).get(name, ()), default=None))
 
 
 def entry_for(crontab: CrontabText, job: JobDefinition, polity: Sequence[str]) -> str:
@@ -46,7 +65,7 @@ def entry_for(crontab: CrontabText, job: JobDefinition, polity: Sequence[str]) -
     `polity` is the command that starts polity.
     """
     name = name_of(job.role)
-    schedule = schedule_of(job.schedule.line)
+    schedule = entry_schedule(job.schedule.line)
     command = command_line([*polity, "job", "from-cron", name])
     if old := next(iter(entries_in(crontab, name).values()), None):
         return f"{schedule} {old['delay']}{old['assignments']}{command}{old['after']}"
@@ -70,6 +89,5 @@ def environment_of(file: JobFile) -> dict[str, str]:
     """Return the variables with which cron starts the job."""
     variables = {}
     with suppress(Unfit):
-        crontab = CrontabText(read_crontab())
-        variables = crontab.variables(min(entries_in(crontab, file.name), default=None))
+        variables = variables_of(CrontabText(read_crontab()), file.name)
     return default_environment() | variables

@@ -3,44 +3,61 @@
 import json
 import os
 import shutil
+import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
-from datetime import UTC, datetime
+from functools import cache
 from pathlib import Path
 from typing import Any, override
 
 from polity_cli.core.config.paths import expand_home
-from polity_cli.errors import BadInput, PolityError, Unfit
+from polity_cli.errors import StillWorking, Unfit
+from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.env_hashes import hashes_of
-from polity_cli.jobs.schedulers.cron import manual, runner_socket
-from polity_cli.jobs.schedulers.cron.cron_daemon import is_cron_running, why_broken
-from polity_cli.jobs.schedulers.cron.cron_entries import entries_in, entry_for, with_entry
+from polity_cli.jobs.schedulers.cron import checks, manual, runner_socket
+from polity_cli.jobs.schedulers.cron.cron_daemon import default_path, is_cron_running, why_broken
+from polity_cli.jobs.schedulers.cron.cron_entries import (
+    entries_in,
+    entry_for,
+    lines_by_name,
+    schedule_in,
+    variables_of,
+    with_entry,
+)
 from polity_cli.jobs.schedulers.cron.job_file import JobFile, text_of
+from polity_cli.jobs.schedulers.cron.recent_crontab import RecentCrontab
 from polity_cli.jobs.schedulers.names import crontab_names, name_of
 from polity_cli.jobs.schedulers.scheduler import (
     JobInspection,
     JobPlan,
     JobProblem,
+    OrphanEntry,
     RemovalPlan,
     Scheduler,
     Show,
     Warn,
 )
-from polity_cli.roles.run.slots.cron import current_datetime, times_of
-from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.serf.listener import account_name
-from polity_cli.system import files
-from polity_cli.system.clock import boottime_s, time
-from polity_cli.system.crontab import CrontabText, CronUnavailable, editing, read_crontab, write_crontab
+from polity_cli.system import files, processes
+from polity_cli.system.clock import Deadline, random_bytes, sleep
+from polity_cli.system.crontab import (
+    CronForbidden,
+    CrontabText,
+    CronUnavailable,
+    check_rewritable,
+    editing,
+    read_crontab,
+    write_crontab,
+)
 from polity_cli.system.programs import own_program
+from polity_cli.system.shell import shell_word
 from polity_cli.system.stop import Stop
 from polity_cli.system.unit_files import FileChanges, apply, read
 
-_CRON_DELAY_S = 45
-"""How long after a scheduled time cron may start a job. It starts all entries within seconds."""
-_BOOT_S = 120
-"""How long after a boot cron may not be running yet."""
+_STOP_S = 30.0
+"""How long a removal waits for a command that it has interrupted: three times the default kill grace."""
+_STOP_POLL_S = 0.1
 
 
 class CronScheduler(Scheduler):
@@ -49,6 +66,9 @@ class CronScheduler(Scheduler):
     has_journal = False
     leaves_daemons = True
     implied_options = frozenset({"--time-zone"})
+
+    def __init__(self) -> None:
+        self._recent = RecentCrontab()
 
     @override
     def names(self) -> list[str]:
@@ -72,15 +92,17 @@ class CronScheduler(Scheduler):
 
     @override
     def check_addable(self, job: JobDefinition, warn: Warn) -> None:
-        _check_options(job)
+        checks.check_options(job)
         try:
-            read_crontab()
+            crontab = self._recent.get() or self._recent.refresh()
         except CronUnavailable as error:
             raise Unfit(
                 f"{job.role} was not added, because {error}",
                 hint="install cron and let this user use it, or have another scheduler start "
                 "`polity run --slot`",
             ) from None
+        if name_of(job.role) not in lines_by_name(crontab):
+            checks.check_new_entry(job, crontab.variables())
         if not is_cron_running():
             warn("cron is not running, so this node will not run the job until you start cron")
 
@@ -95,9 +117,13 @@ class CronScheduler(Scheduler):
         plans = []
         for job in jobs:
             file = JobFile.of(job.role)
+            old = file.definition()
+            job = job._replace(identity=random_bytes(8).hex() if old is None else old.identity)
             entry = entry_for(crontab, job, polity)
             written = {} if read(file.path) == text_of(job) else {file.path: text_of(job)}
-            has_changes = bool(written) or with_entry(crontab, file.name, entry).text != crontab.text
+            if has_new_entry := with_entry(crontab, file.name, entry).text != crontab.text:
+                check_rewritable(crontab.text)
+            has_changes = bool(written) or has_new_entry
             plans.append(
                 JobPlan(job, FileChanges(written, [], [file.path]), has_changes, "add the job", entry)
             )
@@ -109,6 +135,8 @@ class CronScheduler(Scheduler):
         for plan in plans:
             new = with_entry(new, name_of(plan.job.role), plan.entry)
         before = {path: read(path) for plan in plans for path in plan.files.written}
+        if any(plan.has_changes for plan in plans):
+            self._recent.note_edit()
         for plan in plans:  # an entry must find its file
             _write_file(plan)
         try:
@@ -119,13 +147,15 @@ class CronScheduler(Scheduler):
             restored = {path: text for path, text in before.items() if text}
             apply(FileChanges(restored, [path for path in before if path not in restored], private=restored))
             raise Unfit(f"nothing was changed, because {error}", hint="run the same command again") from None
+        if any(plan.has_changes for plan in plans):  # the agent may have read the crontab meanwhile
+            self._recent.note_edit()
         for plan in plans:
             JobFile.of(plan.job.role).note_start()  # a time that cron has missed is no longer a problem
 
     @override
     def plan_removal(self, role: str) -> RemovalPlan | None:
         file = JobFile.of(role)
-        if not file.exists() and file.removed_definition() is None:
+        if not file.exists() and file.removed_definition() is None and not _has_entry(file.name):
             return None
         return RemovalPlan(
             FileChanges({}, [file.path] if file.exists() else []),
@@ -137,15 +167,14 @@ class CronScheduler(Scheduler):
     def remove(self, role: str) -> JobDefinition | None:
         file = JobFile.of(role)
         job = file.definition() or file.removed_definition()
-        with suppress(CronUnavailable):
-            old = CrontabText(read_crontab())
-            if (new := with_entry(old, file.name, None)).text != old.text:
-                write_crontab(old.text, new.text)
-        shutil.rmtree(file.output_folder, ignore_errors=True)
+        _delete_entry(role)
+        self._recent.note_edit()
         if job is not None:
             with suppress(Unfit):  # a full disk must not prevent the removal
                 apply(FileChanges({file.removal_note: json.dumps(job.args())}, [], [file.removal_note]))
         apply(FileChanges({}, [file.path] if file.exists() else []))
+        shutil.rmtree(file.output_folder, ignore_errors=True)
+        _interrupt(role)
         return job
 
     @override
@@ -154,32 +183,71 @@ class CronScheduler(Scheduler):
 
     @override
     def problems(self, job: JobDefinition) -> Iterator[JobProblem]:
-        return _cron_problems(job)
+        crontab = self._recent.get()
+        problems = []
+        if crontab is not None:
+            lines = lines_by_name(crontab).get(name_of(job.role), ())
+            problems = list(checks.entry_problems(crontab, lines, job))
+        yield from problems or checks.start_problems(job)
+
+    @override
+    def orphans(self) -> Iterator[OrphanEntry]:
+        if (crontab := self._recent.get()) is None:
+            return
+        for name, lines in lines_by_name(crontab).items():
+            if (file := JobFile(name)).definition() is None:
+                former = checks.former_file(file)
+                line = schedule_in(crontab.lines[lines[0]])
+                yield OrphanEntry(name, line, checks.why_undefined(file), former and former.definition())
 
     @override
     def inspect(self) -> Iterator[JobInspection]:
-        for file in map(JobFile, self.names()):
+        names = self.names()
+        shared = [("cron is not running", "start cron")] if names and not is_cron_running() else []
+        crontab = CrontabText("")
+        try:
+            crontab = self._recent.refresh()
+        except Unfit as error:
+            shared.append(
+                (f"cannot check its entry, because {error}", "check your crontab with `crontab -l`")
+            )
+        try_program = cache(why_broken)
+        for file in map(JobFile, sorted({*names, *lines_by_name(crontab)})):
             if job := file.definition():
-                yield JobInspection(job, list(_entry_problems(file, job)))
+                yield JobInspection(job, [*shared, *_program_problems(crontab, file.name, try_program)])
             else:
-                yield JobInspection(None, [(f"{file.path} is damaged", "run `polity job add` again")])
+                problem, hint = checks.why_undefined(file)
+                yield JobInspection(None, [(f"the job {file.name}: {problem}", hint)])
 
     @override
     def not_exported(self) -> Iterator[str]:
-        yield from ()
+        crontab = self._recent.get() or CrontabText("")
+        jobs_by_variables: dict[str, list[str]] = {}
+        for name in lines_by_name(crontab):
+            job = self.read(name)
+            if job is None and name not in self.names():
+                yield f"the job {name}, whose entry in your crontab has no definition"
+            elif job and job.user is None and (variables := variables_of(crontab, name)):
+                jobs_by_variables.setdefault(", ".join(variables), []).append(job.role)
+        for listed, roles in jobs_by_variables.items():
+            yield f"your crontab: {listed}, for {', '.join(roles)}"
 
     @override
-    def may_set_path(self, job: JobDefinition) -> bool:
-        return False
+    def search_path(self, job: JobDefinition) -> str | None:
+        if job.user is not None:
+            return environment.PATH
+        if (crontab := self._recent.get()) is None:
+            return None
+        variables = variables_of(crontab, name_of(job.role))
+        return environment.search_path(variables.get("PATH") or default_path())
 
     @override
     def env_hashes(self, job: JobDefinition) -> tuple[str, ...]:
         return hashes_of(job.env)
 
     @override
-    def stop_command(self, role: str) -> str | None:
-        pid = runner_socket.runner_of(role)
-        return None if pid is None else f"kill {pid}"
+    def is_running(self, role: str) -> bool:
+        return runner_socket.runner_of(role) is not None
 
     @override
     def start_manually(
@@ -189,7 +257,8 @@ class CronScheduler(Scheduler):
 
     @override
     def check_still_added(self, job: JobDefinition) -> None:
-        if not JobFile.of(job.role).exists():
+        current = self.definition(job.role)
+        if current is None or current.identity != job.identity:
             raise Unfit(f"{job.role} was removed from this node, so its waiting run was not started")
 
     @override
@@ -222,51 +291,54 @@ def _write_file(plan: JobPlan) -> None:
     apply(plan.files._replace(deleted=[file.removal_note] if os.path.exists(file.removal_note) else []))
 
 
-def _check_options(job: JobDefinition) -> None:
-    if job.user is not None and os.geteuid():
-        raise BadInput("a job in your crontab always runs as your own user", hint="omit --user")
-    if job.with_service:
-        raise BadInput(
-            "a job in a crontab cannot follow a service",
-            hint="omit --with. In the job's [roles.NAME] table, set only_if to a command that tests the "
-            "service",
-        )
-    if job.catches_up:
-        raise BadInput("a job in a crontab cannot catch up on a missed run", hint="omit --catch-up")
-    if not job.schedule.has_local_zone(current_datetime(UTC)):
-        raise BadInput(
-            f"a job in a crontab runs in this machine's time zone, and not in {job.schedule.zone}",
-            hint="omit --time-zone, or change the machine's time zone",
-        )
+def _has_entry(name: str) -> bool:
+    with suppress(Unfit):  # without a file, nothing suggests that there is one
+        return name in lines_by_name(CrontabText(read_crontab()))
+    return False
 
 
-def _cron_problems(job: JobDefinition) -> Iterator[JobProblem]:
-    now_s = time()
-    then = datetime.fromtimestamp(now_s - _CRON_DELAY_S, UTC)
+def _delete_entry(role: str) -> None:
+    """Raise Unfit if the entry may still be there afterwards."""
     try:
-        due_s = job.schedule.latest(then).timestamp()
-        has_local_times = job.schedule.always_fires_with(job.schedule._replace(zone=zone_name()), then)
-    except BadInput:  # `problems_of` reports an unknown time zone
+        old = CrontabText(read_crontab())
+    except CronForbidden as error:
+        raise Unfit(
+            f"{role} was not removed, because {error}, so its entry cannot be deleted. Cron still starts it",
+            hint="have root allow this user in /etc/cron.allow or /etc/cron.deny, and repeat this command. To "
+            f"skip its runs on all nodes until then, run `polity pause {shell_word(role)}`",
+        ) from None
+    except CronUnavailable:
         return
-    if not has_local_times:
-        yield "its time zone is no longer this machine's", "run `polity job add` again, without --time-zone"
-    elif due_s > max(JobFile.of(job.role).started_at(), now_s - boottime_s() + _BOOT_S):
-        yield "cron did not start it at its last time", "check that cron runs, and run `polity job add` again"
+    if (new := with_entry(old, name_of(role), None)).text != old.text:
+        write_crontab(old.text, new.text)
 
 
-def _entry_problems(file: JobFile, job: JobDefinition) -> Iterator[JobProblem]:
-    add_again = "run `polity job add` again; `polity export` shows the current options"
-    if not is_cron_running():
-        yield "cron is not running", "start cron"
+def _interrupt(role: str) -> None:
+    """Stop the job's command, if it is running. Raises StillWorking."""
+    if (runner := runner_socket.runner_of(role)) is None:
+        return
+    processes.signal_all([runner], signal.SIGTERM)
+    deadline = Deadline(_STOP_S)
+    while runner_socket.runner_of(role) == runner:
+        if not deadline.left_s():
+            raise StillWorking(
+                f"{role} will not start again on this node, but its command has not exited within {_STOP_S:g} s",
+                hint=f"wait for it, or kill it with `polity recall {shell_word(role)}`. Then repeat this command",
+            )
+        sleep(_STOP_POLL_S)
+
+
+def _program_problems(
+    crontab: CrontabText, name: str, try_program: Callable[[str, Mapping[str, str]], str]
+) -> Iterator[JobProblem]:
     try:
-        crontab = CrontabText(read_crontab())
-        entries = entries_in(crontab, file.name)
-        if not entries:
-            yield "your crontab has no entry for it", add_again
-        for number, entry in entries.items():
-            if times_of(entry["schedule"]) != times_of(job.schedule.line):
-                yield f"line {number + 1} of your crontab has another schedule", add_again
-            if cause := why_broken(entry["program"].replace("\\%", "%"), crontab.variables(number)):
-                yield f"the polity in line {number + 1} of your crontab does not start ({cause})", add_again
-    except PolityError as error:
-        yield str(error), error.hint or "check your crontab with `crontab -l`"
+        entries = entries_in(crontab, name)
+    except Unfit as error:
+        yield str(error), error.hint
+        return
+    for number, entry in entries.items():
+        if cause := try_program(entry["program"].replace("\\%", "%"), frozendict(crontab.variables(number))):
+            yield (
+                f"the polity in line {number + 1} of your crontab does not start ({cause})",
+                checks.ADD_AGAIN,
+            )

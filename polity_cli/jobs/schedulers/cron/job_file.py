@@ -10,16 +10,17 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.schedulers.names import DEFINITION_FILE, crontab_folder, name_of
+from polity_cli.jobs.schedulers.names import DEFINITION_FILE, crontab_folder, crontab_root, name_of
 from polity_cli.system.clock import time
 from polity_cli.system.unit_files import read
 
 
 class JobFile(NamedTuple):
-    """The files of one job. `name` is from `name_of`, and `home` is empty for this user's own jobs."""
+    """The files of one job. `name` is from `name_of`. By default, they are this user's on this host."""
 
     name: str
     home: str = ""
+    host: str = ""
 
     @staticmethod
     def of(role: str, home: str = "") -> JobFile:
@@ -27,7 +28,8 @@ class JobFile(NamedTuple):
 
     @property
     def folder(self) -> str:
-        return f"{crontab_folder(self.home)}/{self.name}"
+        parent = f"{crontab_root(self.home)}/{self.host}" if self.host else crontab_folder(self.home)
+        return f"{parent}/{self.name}"
 
     @property
     def path(self) -> str:

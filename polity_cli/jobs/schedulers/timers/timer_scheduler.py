@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, override
 
 from polity_cli.errors import BadInput, Unfit
+from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.env_hashes import hashes_of
 from polity_cli.jobs.definitions.schedule import Schedule
@@ -16,6 +17,7 @@ from polity_cli.jobs.schedulers.scheduler import (
     JobInspection,
     JobPlan,
     JobProblem,
+    OrphanEntry,
     RemovalPlan,
     Scheduler,
     Show,
@@ -142,20 +144,20 @@ class TimerScheduler(Scheduler):
                 yield from _not_exported(units, job)
 
     @override
-    def may_set_path(self, job: JobDefinition) -> bool:
-        return JobUnits.of(job.role).has_drop_ins() or ("PATH" in job.env_names and job.lacks_values)
+    def search_path(self, job: JobDefinition) -> str | None:
+        return None if JobUnits.of(job.role).has_drop_ins() else environment.PATH
+
+    @override
+    def orphans(self) -> Iterator[OrphanEntry]:
+        yield from ()  # a unit contains its definition
 
     @override
     def env_hashes(self, job: JobDefinition) -> tuple[str, ...]:
         return JobUnits.of(job.role).env_file(job).hashes() if job.lacks_values else hashes_of(job.env)
 
     @override
-    def stop_command(self, role: str) -> str | None:
-        units = JobUnits.of(role)
-        if not runs_in_unit(units):
-            return None
-        # After a run that has outlasted its interval, the timer would start the next one at once.
-        return f"systemctl stop {units.timer} {units.service} {units.manual}"
+    def is_running(self, role: str) -> bool:
+        return runs_in_unit(JobUnits.of(role))
 
     @override
     def start_manually(

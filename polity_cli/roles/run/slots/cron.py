@@ -166,7 +166,7 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
     """Return warnings if Debian's cron would not run the valid schedule `line` at the expected times."""
     result = []
     days = line.split()[-1]
-    if _RANGE_TO_SUNDAY.search(days) and not os.path.exists(_CRONIE_PATH):
+    if _RANGE_TO_SUNDAY.search(days) and not is_cronie():
         fixed = _RANGE_TO_SUNDAY.sub(r"\1-7", days)
         result.append(
             f"Debian's cron ignores a range of days that ends with Sunday: write {fixed} instead of {days}"
@@ -178,6 +178,11 @@ def warnings_about(line: str, now: datetime | None = None) -> list[str]:
             "system's zone"
         )
     return result
+
+
+def is_cronie() -> bool:
+    """Return whether this machine's cron is cronie, which unlike Debian's honours CRON_TZ."""
+    return os.path.exists(_CRONIE_PATH)
 
 
 def _is_due_only_in_system_zone(line: str, now: datetime) -> bool:
