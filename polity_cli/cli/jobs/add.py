@@ -213,9 +213,9 @@ def _stored_command(job: JobDefinition) -> str:
 def _warn_if_redirected(invocation: Invocation, job: JobDefinition, heading: str) -> None:
     """Warn about redirected output, and repeat the stored command where the user can see it.
 
-    JSON output is assumed to be redirected on purpose.
+    JSON output is assumed to be redirected on purpose, and a script of several words to be quoted as a whole.
     """
-    if invocation.options.as_json or not redirection.is_redirected():
+    if invocation.options.as_json or " " in (job.script or "") or not redirection.is_redirected():
         return
     redirection.repeat_for_user(heading)
     redirection.repeat_for_user(_stored_command(job))

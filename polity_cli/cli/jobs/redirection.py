@@ -9,19 +9,34 @@ import stat
 from contextlib import suppress
 
 from polity_cli.cli.common import terminal
+from polity_cli.system.process_stat import ancestors, has_name
 
 _STDIN, _STDOUT, _STDERR = 0, 1, 2
 _TERMINAL = "/dev/tty"
+_WRAPPERS = b"sudo", b"timeout"
+"""These programs stay between the shell and polity, and so have the streams that the shell gave them."""
 
 
 def is_redirected() -> bool:
     """Return whether a `<`, `>` or `|` on the command line is likely.
 
-    Without a terminal, as under ssh or Ansible, pipes are normal.
+    Without a terminal, as under ssh or Ansible, pipes are normal. A stream that the calling shell has too
+    was redirected for a whole script.
     """
-    if _has_terminal() and not (os.isatty(_STDOUT) and os.isatty(_STDERR)):
-        return True
-    return _is_file(_STDIN) or _is_file(_STDOUT)
+    suspects = [fd for fd in (_STDIN, _STDOUT) if _is_file(fd)]
+    if _has_terminal():
+        suspects += [fd for fd in (_STDOUT, _STDERR) if not os.isatty(fd)]
+    return not all(map(_is_inherited, suspects))
+
+
+def _is_inherited(fd: int) -> bool:
+    command = os.getpid()
+    with suppress(OSError):
+        for parent in ancestors():
+            if not any(has_name(parent, name) for name in _WRAPPERS):
+                return os.readlink(f"/proc/{parent}/fd/{fd}") == os.readlink(f"/proc/{command}/fd/{fd}")
+            command = parent
+    return False
 
 
 def say(text: str) -> None:
