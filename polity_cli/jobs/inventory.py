@@ -26,10 +26,12 @@ from polity_cli.system.clock import time
 def added_jobs(settings: Settings) -> list[WorkReport]:
     """Report the jobs of this machine that belong to the agent with these settings."""
     reports = [report_of(scheduler, job) for scheduler, job in stored_jobs() if job.belongs_to(settings)]
-    for scheduler in SCHEDULERS:
-        for orphan in scheduler.orphans():
-            if orphan.former is None or orphan.former.belongs_to(settings):
-                reports.append(_report_of_orphan(scheduler, orphan))
+    reports += [
+        _report_of_orphan(scheduler, orphan)
+        for scheduler in SCHEDULERS
+        for orphan in scheduler.orphans()
+        if orphan.former is None or orphan.former.belongs_to(settings)
+    ]
     return reports
 
 

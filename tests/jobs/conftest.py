@@ -6,6 +6,8 @@ import pytest
 
 from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.schedulers import choice
+from polity_cli.jobs.schedulers.cron.recent_crontab import RecentCrontab
+from tests.jobs.cron_node import cron_node as cron_node
 
 _CRONTAB = """#!/bin/sh
 cd "$HOME"
@@ -27,4 +29,5 @@ def home(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("PATH", f"{home}/bin:{os.environ['PATH']}")
     monkeypatch.setattr(environment, "PATH", f"{home}/bin:{environment.PATH}")
     monkeypatch.setattr(choice, "ask_presence", lambda _: None)
+    monkeypatch.setattr(choice.CRONTAB, "_recent", RecentCrontab())
     return home

@@ -8,53 +8,24 @@ import stat
 from pathlib import Path
 
 import pytest
-from click.testing import CliRunner
 
-from polity_cli.cli.common.invocation import Invocation
-from polity_cli.cli.group import cli
 from polity_cli.cli.jobs import options as job_options
 from polity_cli.cli.jobs import remove as job_remove
 from polity_cli.core.transport.agent_socket import RunningAgent
 from polity_cli.doctor import jobs as doctor
-from polity_cli.errors import SerfError
 from polity_cli.jobs import inventory
 from polity_cli.jobs.definitions import schedule
 from polity_cli.jobs.schedulers import choice
 from polity_cli.jobs.schedulers.choice import CRONTAB, find_job, stored_job
-from polity_cli.jobs.schedulers.cron import cron_scheduler
+from polity_cli.jobs.schedulers.cron import checks, cron_scheduler
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
 from polity_cli.system import crontab, systemd
 from polity_cli.system.clock import time
-from tests.support.shapes import mismatches
+from tests.jobs.cron_node import add, polity
 
 OTHERS = "MAILTO=ops\n# mine\n0 1 * * * tidy\n"
 NOBODY = 65534
-
-
-@pytest.fixture(autouse=True)
-def _node(tmp_path, monkeypatch):
-    """A node without systemd or Serf, whose agent belongs to the test's user."""
-
-    def refuse(*_, **__):
-        raise SerfError("this node has no Serf")
-
-    monkeypatch.setenv("POLITY_CONFIG", os.devnull)
-    monkeypatch.setattr(systemd, "FOLDER", str(tmp_path))
-    monkeypatch.setattr(systemd, "is_running", lambda: False)
-    monkeypatch.setattr(Invocation, "connect", refuse)
-    monkeypatch.setattr(choice, "ask_presence", lambda _: RunningAgent(uid=os.geteuid()))
-    monkeypatch.setattr(cron_scheduler, "is_cron_running", lambda: True)
-
-
-def polity(*words):
-    done = CliRunner().invoke(cli, [*words[:2], "--json", *words[2:]], catch_exceptions=False)
-    answer = json.loads(done.stdout.splitlines()[0])
-    assert mismatches(answer) == []
-    return answer | {"stderr": done.stderr}
-
-
-def add(*words, at="0 3 * * *", role="poller"):
-    return polity("job", "add", role, "--at", at, *(words or ["true"]))
+pytestmark = pytest.mark.usefixtures("cron_node")
 
 
 def test_a_job_is_added_changed_and_removed_without_touching_other_lines(home):
@@ -214,8 +185,8 @@ def test_a_damaged_file_is_reported_and_can_be_replaced(text):
 def failure_after(monkeypatch, seconds, up_s=1e6):
     now_s = time() + seconds
     with monkeypatch.context() as patch:
-        patch.setattr(cron_scheduler, "time", lambda: now_s)
-        patch.setattr(cron_scheduler, "boottime_s", lambda: up_s)
+        patch.setattr(checks, "time", lambda: now_s)
+        patch.setattr(checks, "boottime_s", lambda: up_s)
         return inventory.report_of(*find_job("poller")).failure
 
 
@@ -230,7 +201,7 @@ def test_only_the_machines_time_zone_works(monkeypatch):
     monkeypatch.setattr(schedule, "zone_name", lambda: "Europe/Berlin")
     assert "omit --time-zone" in add("--time-zone", "Asia/Tokyo", "true")["hint"]
     assert add("--time-zone", "Europe/Paris", "true")["outcome"] == "added"
-    monkeypatch.setattr(cron_scheduler, "zone_name", lambda: "Asia/Tokyo")
+    monkeypatch.setattr(checks, "zone_name", lambda: "Asia/Tokyo")
     assert failure_after(monkeypatch, 0) == "its time zone is no longer this machine's"
 
 

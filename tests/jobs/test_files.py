@@ -43,15 +43,14 @@ def _folders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(systemd, "FOLDER", str(tmp_path))
     monkeypatch.setattr(systemd, "is_running", lambda: False)
     monkeypatch.setattr(unit_files, "OUTPUT_FOLDER", str(tmp_path / "output"))
-    monkeypatch.setenv("PATH", os.environ["PATH"])  # `add` sets that of a job
 
 
 def write(job: JobDefinition) -> None:
     apply(install.plan(JobUnits.of(job.role), job, ["/usr/bin/polity"]))
 
 
-def ask(slot: object = SLOT, role: object = "backup") -> Output:
-    (topic,) = output_topics(SETTINGS).values()
+def ask(slot: object = SLOT, role: object = "backup", token: str | None = "t0ken") -> Output:
+    (topic,) = output_topics(SETTINGS._replace(rpc_auth=token)).values()
     return Output.of(topic.answer({"role": role, "slot": slot}))
 
 
@@ -71,7 +70,7 @@ def test_a_job_is_read_as_it_was_written() -> None:
     "job",
     [
         JOB,
-        JOB._replace(catches_up=True),
+        JOB._replace(catches_up=True, shares_output=True),
         JOB._replace(role="-n", argv=("/bin/sh", "-c", "-a | b"), has_cron_environment=True),
         JOB._replace(argv=("/bin/sh", "-c", "a"), env=("SHELL=/bin/bash", "A=--"), is_private=True),
         JOB._replace(argv=("/bin/sh", "-c", ""), options={"stop_signal": "2", "reason": "--", "linger": "0"}),
@@ -164,6 +163,21 @@ def test_output_stays_on_its_node_if_the_job_is_or_was_private(tmp_path: Path, w
     assert output.read(SETTINGS, "backup", SLOT, with_private=True) == Output(OutputState.SHOWN, b"secret", 6)
 
 
+def test_without_a_token_the_agent_serves_only_shared_output(tmp_path: Path) -> None:
+    write(JOB)
+    output.save(TIMERS, JOB, str(tmp_path), SLOT, b"secret", 6)
+    shown = Output(OutputState.SHOWN, b"secret", 6)
+    assert (ask(token=None), ask()) == (Output(OutputState.NOT_SHARED), shown)
+    assert output.read(SETTINGS, "backup", SLOT, with_private=True) == shown
+    write(JOB._replace(shares_output=True))
+    assert ask(token=None) == shown
+    assert "ExecStart" not in next(line for line in unit_lines(tmp_path) if "--shared-output" in line)
+
+
+def unit_lines(folder: Path) -> list[str]:
+    return (folder / "polity-job@backup.service").read_text().splitlines()
+
+
 def test_an_output_request_cannot_read_other_files(tmp_path: Path) -> None:
     write(JOB)
     for role in ("backup", "other"):
@@ -197,6 +211,7 @@ def test_an_output_request_cannot_read_other_files(tmp_path: Path) -> None:
         ("--with '' true", 2, "empty"),
         ("--with backup true", 2, "its own name"),
         ("--with db --chdir /on/its/disk true", 2, "cannot follow a service"),
+        ("--shared-output --private-output true", 2, "cannot be used together"),
         ("--catch-up true", 2, "cannot catch up"),
         ("--with db no-such-program", 127, "no-such-program"),
     ],
@@ -220,7 +235,7 @@ def test_add_warns_about_a_suspicious_script_and_never_runs_it(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     warnings: list[str] = []
-    admission.check_command(JOB._replace(argv=("/bin/sh", "-c", script)), warnings.append)
+    admission.check_command(TIMERS, JOB._replace(argv=("/bin/sh", "-c", script)), warnings.append)
     assert [said in warning for warning in warnings] == ([True] if said else [])
     assert not (tmp_path / "ran").exists()
 

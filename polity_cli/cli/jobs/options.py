@@ -59,7 +59,8 @@ class JobCommand(RunCommand):
             click.Option(
                 ["--user"],
                 metavar="USER",
-                help="Run CMD as this user. Only root can use this option.",
+                help="Run CMD as this user. Only root can use this option [default: the user who adds "
+                "the job].",
             ),
             click.Option(
                 ["--env"],
@@ -99,8 +100,8 @@ class JobCommand(RunCommand):
             click.Option(
                 ["--shared-output"],
                 is_flag=True,
-                help="Let `polity job logs` show the output on all nodes even if Serf has no RPC token. Every "
-                "local user of every node can then read it.",
+                help="Let `polity job logs` show the output on all nodes even if Serf has no RPC token. "
+                "Every local user of every node can then read it.",
             ),
             *map(_param_of_run, RUN_OPTIONS),
             click.Option(

@@ -28,7 +28,7 @@ RESERVED_NAMES = "POLITY_ROLE", "POLITY_NODE", "POLITY_TERM", "POLITY_SEAT", "PO
 
 
 def search_path(inherited: str) -> str:
-    """Return the PATH of a job that inherits this one. Cron's default adds nothing, so it changes no order."""
+    """Return the PATH of a job that inherits this one. Cron's default PATH changes nothing."""
     return PATH if set(inherited.split(":")) <= {*PATH.split(":"), ""} else f"{inherited}:{PATH}"
 
 

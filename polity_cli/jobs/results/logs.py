@@ -16,8 +16,8 @@ _WHY_MISSING = {
     OutputState.PRIVATE: "the output is private: run this command on {node}, as the user who added the job",
     OutputState.NOT_SHARED: (
         "{node} does not share the output, because its Serf has no RPC token: run this command on {node}, as "
-        "the user who added the job. To read it on any node, add the job again with --shared-output, or set an "
-        "RPC token on every node"
+        "the user who added the job. To read it on any node, add the job again with --shared-output, or "
+        "set an RPC token on every node"
     ),
     OutputState.NOT_KEPT: "{node} has not kept this output{try_journal}",
     OutputState.NOT_ADDED: (

@@ -14,7 +14,7 @@ from polity_cli.roles.run.spec import LINGER_S, RETRY_DELAY_S, Bounds, CommandSp
 
 
 def run_of(job: JobDefinition, *, leaves_daemons: bool = False) -> RunSpec:
-    """Return the run for the job's latest slot. `leaves_daemons` is that of its scheduler. Raises BadInput."""
+    """Return the run for the job's latest slot. `leaves_daemons` is its scheduler's. Raises BadInput."""
     try:
         if unknown := job.options.keys() - {*RUN_OPTIONS, *LOCATION}:
             raise ValueError(f"{', '.join(sorted(unknown))} is unknown")

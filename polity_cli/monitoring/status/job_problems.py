@@ -225,8 +225,8 @@ def _stopped_children_warning(facts: RoleFacts) -> Iterator[Problem]:
     )
     if facts.origin == Origin.TIMER and not _is_in_crontab(facts):
         hint = (
-            f"`polity job logs {shell_word(facts.role)}` lists the processes. To keep a server running, start it "
-            "through systemd"
+            f"`polity job logs {shell_word(facts.role)}` lists the processes. To keep a server running, "
+            "start it through systemd"
         )
     yield Problem(Level.WARNING, ProblemKind.CHILDREN_ENDED, facts.role, text, hint)
 

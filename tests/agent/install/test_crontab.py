@@ -152,3 +152,9 @@ def test_a_write_that_has_no_effect_is_reported(program):
     program('[ "$1" = -l ] && echo old || echo "Read-only file system" >&2')
     with pytest.raises(Unfit, match="cannot be written: Read-only"):
         write_crontab("old\n", "new\n")
+
+
+def test_a_crontab_with_a_carriage_return_is_not_written_back(program):
+    program("exit 99")
+    with pytest.raises(Unfit, match="line 2 of your crontab ends with a carriage return"):
+        write_crontab("# mine\nSHELL=/bin/bash\\r\n", "new\n")

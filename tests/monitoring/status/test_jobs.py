@@ -75,6 +75,18 @@ def test_killed_children_are_reported_until_the_next_run_has_ended(facts, slot, 
 
 
 @pytest.mark.parametrize(
+    ("fate", "slot", "expected"),
+    [
+        (SlotOutcome.RUNNING, TODAY, ["overrun"]),
+        (SlotOutcome.RUNNING, YESTERDAY, []),
+        (SlotOutcome.ENDED, TODAY, []),
+    ],
+)
+def test_a_process_that_cannot_be_stopped_is_an_error_while_its_run_lasts(fate, slot, expected):
+    assert kinds(judged([job(fate)], node(ADDED), node(ADDED._replace(stuck_in=slot)))) == expected
+
+
+@pytest.mark.parametrize(
     ("last", "slots", "state", "expected"),
     [
         (TODAY, (TODAY, TODAY, TOMORROW), "done", []),

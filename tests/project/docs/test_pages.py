@@ -41,7 +41,9 @@ def test_every_command_has_a_valid_example() -> None:
 
 
 def test_the_developer_guide_lists_each_package() -> None:
-    paths = [path for tier in ("", *TIERS) for path in (ROOT / "polity_cli" / tier).glob("*/__init__.py")]
+    paths = [
+        path for tier in ("", "jobs", *TIERS) for path in (ROOT / "polity_cli" / tier).glob("*/__init__.py")
+    ]
     picture = _FENCE.search(_text(ROOT / "docs/internals/developing.md").partition("## The tiers")[2])[0]
     assert set(re.findall(r"(\w+)/(?!\w)", picture)) == {path.parent.name for path in paths}
 

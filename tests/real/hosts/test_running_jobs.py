@@ -79,9 +79,9 @@ def test_a_service_is_not_removed_under_its_job_and_the_hint_stops_that_job(host
     host.do("systemd-run polity job run dump")
     wait_for_file(host, "/run/n/dumps")
 
-    hint = refusal(host, "job remove dump")["hint"]
-    assert "polity-job@dump.timer " in hint
-    hint = hint.replace("polity-job@dump.timer ", "")  # removing the service keeps the job
+    assert "`polity job remove --interrupt dump`" in refusal(host, "job remove dump")["hint"]
+    hint = refusal(host, "service remove db")["hint"]
+    assert "polity-job@dump.timer" not in hint, "removing the service keeps the job"
     for option in ("", "--force", "--keep-running"):
         found = refusal(host, f"service remove db {option}")
         assert ("the job dump is running with db" in found["error"], found["hint"]) == (True, hint)
@@ -106,7 +106,7 @@ def test_a_job_in_a_crontab_is_not_removed_either_and_the_hint_stops_it(site_of)
     refused = host.run(as_ops("polity job remove slow"))
     assert (refused.returncode, "slow" in host.do("crontab -u ops -l")) == (3, True), refused
     host.do(as_ops(refused.stderr.split("`")[1]))
-    wait_for(lambda: host.run(as_ops("polity job remove slow")).returncode == 0, 60, "the removal")
+    assert "slow" not in host.do("crontab -u ops -l")
     assert host.run("pgrep -u ops -fx 'sleep 999'").returncode == 1
 
     # Nothing stops a runner that waits for a retry, so it has to notice the removal itself.
@@ -117,6 +117,7 @@ def test_a_job_in_a_crontab_is_not_removed_either_and_the_hint_stops_it(site_of)
     host.do(as_ops("setsid -f sh -c 'polity job from-cron flaky; touch exited' >mail 2>&1"))
     wait_for_file(host, f"{HOME}/ran")
     wait_for(lambda: host.run(as_ops("polity job remove flaky")).returncode == 0, 60, "the removal")
+    host.do(as_ops("polity job add flaky --at @yearly true"))
     wait_for_file(host, f"{HOME}/exited")
     assert host.do(f"wc -l <{HOME}/ran").strip() == "1"
     assert "flaky was removed from this node" in host.do(f"cat {HOME}/mail")

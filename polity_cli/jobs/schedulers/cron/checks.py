@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from glob import glob
+lazy from difflib import get_close_matches
 
 from polity_cli.core.config.agent_records import own_home
 from polity_cli.errors import BadInput
@@ -50,10 +51,10 @@ def check_new_entry(job: JobDefinition, variables: Mapping[str, str]) -> None:
     """Raise BadInput unless a new entry can work below these variables of the crontab."""
     if home := _other_home(variables):
         raise BadInput(
-            f"{job.role} was not added, because your crontab sets HOME to {home}, where polity would not find "
-            "the job",
-            hint=f"run `crontab -e` to add the line HOME={own_home()} at the end. To start the job in the other "
-            f"directory, add it with {shell_line(['--chdir', home])}",
+            f"{job.role} was not added, because your crontab sets HOME to {home}, where polity would not "
+            "find the job",
+            hint=f"run `crontab -e` to add the line HOME={own_home()} at the end. To start the job in the "
+            f"other directory, add it with {shell_line(['--chdir', home])}",
         )
     if zone := _other_zone(job, variables):
         raise BadInput(
@@ -117,8 +118,7 @@ def former_file(file: JobFile) -> JobFile | None:
     own = os.path.basename(crontab_folder())
     paths = glob(f"*/{file.name}/{DEFINITION_FILE}", root_dir=crontab_root())
     hosts = sorted({path.partition("/")[0] for path in paths} - {own})
-    host = max(hosts, key=lambda host: len(os.path.commonprefix([host, own])), default="")
-    return file._replace(host=host) if host else None
+    return next((file._replace(host=host) for host in get_close_matches(own, hosts, 1, cutoff=0)), None)
 
 
 def why_undefined(file: JobFile) -> JobProblem:
@@ -132,7 +132,8 @@ def why_undefined(file: JobFile) -> JobProblem:
     old, new = former.folder, file.folder
     if not os.path.exists(crontab_folder()):  # one command then repairs all jobs
         old, new = os.path.dirname(old), os.path.dirname(new)
+    move = shell_line(["mv", "-T", old, new])
     return (
         "its entry in the crontab has no definition under this host name",
-        f"if this machine was called {former.host}, run `{shell_line(['mv', '-T', old, new])}`; otherwise {remove}",
+        f"if this machine was called {former.host}, run `{move}`; otherwise {remove}",
     )

@@ -304,8 +304,8 @@ def _delete_entry(role: str) -> None:
     except CronForbidden as error:
         raise Unfit(
             f"{role} was not removed, because {error}, so its entry cannot be deleted. Cron still starts it",
-            hint="have root allow this user in /etc/cron.allow or /etc/cron.deny, and repeat this command. To "
-            f"skip its runs on all nodes until then, run `polity pause {shell_word(role)}`",
+            hint="have root allow this user in /etc/cron.allow or /etc/cron.deny, and repeat this command. "
+            f"To skip its runs on all nodes until then, run `polity pause {shell_word(role)}`",
         ) from None
     except CronUnavailable:
         return
@@ -322,8 +322,8 @@ def _interrupt(role: str) -> None:
     while runner_socket.runner_of(role) == runner:
         if not deadline.left_s():
             raise StillWorking(
-                f"{role} will not start again on this node, but its command has not exited within {_STOP_S:g} s",
-                hint=f"wait for it, or kill it with `polity recall {shell_word(role)}`. Then repeat this command",
+                f"{role} will not start again here, but its command has not exited within {_STOP_S:g} s",
+                hint=f"wait, or kill it with `polity recall {shell_word(role)}`. Then repeat this command",
             )
         sleep(_STOP_POLL_S)
 

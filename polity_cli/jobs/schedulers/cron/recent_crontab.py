@@ -1,4 +1,4 @@
-"""Keeps a recent copy of this user's crontab, because reading it starts a program and writes to the syslog."""
+"""Keeps a recent copy of this user's crontab, because each reading starts a program, and is logged."""
 
 import os
 from contextlib import suppress

@@ -383,7 +383,7 @@ class Runner:
                 self._ended = self._ended_with(exit_code_of(int(rest[0])))
 
     def _on_stuck(self, pids: list[int]) -> None:
-        """Keep the role for processes that cannot be killed, so that the job's next run cannot overlap them."""
+        """Keep the role for processes that cannot be killed, so that the next run cannot overlap them."""
         self._stuck_until_s = boottime_s()
         self._held.on_stuck()
         logger.error(

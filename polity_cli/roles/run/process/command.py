@@ -104,7 +104,7 @@ class RunningCommand:
         return without_daemons({*running, *adopted}, self._sessions, self.trusts_hidden_daemons)
 
     def in_own_sessions(self, pids: Collection[int]) -> list[int]:
-        """Return the processes that are certainly no daemons. One that has just exited may have a successor."""
+        """Return the processes that are no daemons, and any that have just exited and may have a child."""
         return [pid for pid in pids if processes.session_of(pid) in (*self._sessions, None)]
 
     def note_su_sessions(self) -> None:

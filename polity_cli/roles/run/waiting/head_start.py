@@ -81,7 +81,7 @@ class HeadStart:
     def _wait(
         self, session: Session, spec: RunSpec, before: Tenure, priority: int, deadline: Deadline
     ) -> bool:
-        """Wait until the role is won or the deadline passes. Return True once a worse priority asks for it."""
+        """Wait until the role is won or the deadline passes. Return True if a worse priority asks."""
         with closing(self._client.follow(session.node, [spec.role], self._stop)) as follower:
             while deadline.left_s() and not self._stop.is_set():
                 has_changed = follower.wait(min(_POLL_S, deadline.left_s()))

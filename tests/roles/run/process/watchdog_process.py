@@ -2,7 +2,7 @@
 
 `polity run` forks its watchdog. In a process of its own it can run as another user or in a namespace. The
 first words are descriptors, RELEASE is Python code. With $SHARES_GROUP, it acts as on a terminal. With
-$IGNORES_SURVIVORS, it has an injected bug.
+$AWAITS_SURVIVORS, it acts as for a scheduled job. With $IGNORES_SURVIVORS, it has an injected bug.
 """
 
 import os
@@ -19,5 +19,6 @@ orders, events, lock = map(int, fds.split(","))
 for fd in (orders, events, lock):
     os.set_inheritable(fd, False)
 assignment = Assignment("job", argv, {}, float(kill_grace_s), [lock], [sys.executable, "-c", release])
+assignment = assignment._replace(awaits_survivors="AWAITS_SURVIVORS" in os.environ)
 is_on_terminal = bool(os.environ["SHARES_GROUP"])
 serve(assignment._replace(linger_s=float(linger_s), is_on_terminal=is_on_terminal), orders, events)
