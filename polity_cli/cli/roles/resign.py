@@ -7,6 +7,7 @@ from functools import partial
 import click
 
 from polity_cli.cli.common import terminal
+from polity_cli.cli.common.hint_location import with_same_location
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import Command, Options, max_option, reason_option, with_options
 from polity_cli.cli.common.results import holder_and_term, seats_as_json
@@ -77,7 +78,7 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
         tenure = decision.outcome.tenure
         verdict = decision.outcome.verdict
         data = {**holder_and_term(tenure), "seats": seats_as_json(on_seats.changed) if on_seats else None}
-        text = note = ""
+        text = ""
         if tenure is not None and verdict is Verdict.GUARD and not tenure.stands_for_pause:
             error = _refusal(role, tenure, session.node, term)
             if on_seats is not None:
@@ -93,18 +94,18 @@ def resign(role: str, term: int | None, released: bool, seats: int, reason: str,
                 f"{seat.role} is vacant (term {seat.tenure.term}); {session.node} has resigned"
                 for seat in resigned
             )
-            if not released:
-                note = _note_on_election(invocation, role)
+            if not released and (advice := _advice_on_election(invocation, role)):
+                text += f"\n{with_same_location(advice)}"  # cron would mail it from stderr
         # The watchdog shares stdout with the command of `polity run`, so its text goes to stderr.
         return invocation.report(
-            decision.answer(data, note=text) if released else decision.answer(data, text, note)
+            decision.answer(data, note=text) if released else decision.answer(data, text)
         )
 
 
-def _note_on_election(invocation: Invocation, seat: str) -> str:
+def _advice_on_election(invocation: Invocation, seat: str) -> str:
     """Return how to retire the role, if it is recorded as an election with a lease."""
     session, deadline = invocation.session, invocation.deadline
-    with suppress(PolityError):  # the role is released, which matters more than the note
+    with suppress(PolityError):  # the role is released, which matters more than the advice
         for role in possible_roles(session.name_of(seat, deadline=deadline)):
             if uses.is_election(session, role, deadline):
                 return (

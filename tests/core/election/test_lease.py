@@ -381,8 +381,11 @@ def test_every_lock_refuses_the_role_until_it_is_forgotten(cluster):
             pass
         assert polity.run_election("other", lease_s=60).result().holder == "n2"
     assert ok(ask(n1, "elect", "report", "--lease", "1h")).data["term"] == 1
-    note = n1.polity("resign", "report").stderr
-    assert ("fails if no node asks for report" in note, "`polity forget report`" in note) == (True, True)
+    resigned = n1.polity("resign", "report")
+    assert resigned.stderr == "", "cron would mail it"
+    assert re.search(
+        r"has resigned\n.*fails if no node asks for report.*`polity forget report`", resigned.stdout
+    )
     assert lock(n2) == refused
     ok(ask(n2, "forget", "report"))
     assert lock(n2) == ran
