@@ -27,8 +27,13 @@ from polity_cli.version import __version__
 CONNECT_TIMEOUT_S = 5.0
 """Long enough for TCP to retransmit a lost SYN twice."""
 _MAX_UNFINISHED_REQUESTS = 4
-BUNDLES = "/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"
-"""The machine's certificates on Debian, Red Hat and SUSE. A Python with its own OpenSSL looks elsewhere."""
+BUNDLES = (
+    "/etc/ssl/certs/ca-certificates.crt",  # Debian
+    "/etc/pki/tls/certs/ca-bundle.crt",  # Red Hat up to release 9
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",  # later Red Hat, and Fedora
+    "/etc/ssl/ca-bundle.pem",  # SUSE
+)
+"""Where the machine keeps its certificates. A Python with its own OpenSSL looks elsewhere."""
 
 
 class HttpAnswer(NamedTuple):

@@ -61,6 +61,23 @@ def test_a_certificate_is_trusted_once_the_machine_has_it(send, tmp_path, monkey
     assert len(server.requests) == 1
 
 
+@pytest.mark.parametrize(
+    "bundle",
+    [
+        pytest.param("/etc/ssl/certs/ca-certificates.crt", id="Debian"),
+        pytest.param("/etc/pki/tls/certs/ca-bundle.crt", id="RHEL 9"),
+        pytest.param("/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", id="RHEL 10"),
+        pytest.param("/etc/ssl/ca-bundle.pem", id="SUSE"),
+    ],
+)
+def test_the_only_bundle_of_each_distribution_is_trusted(send, tmp_path, monkeypatch, bundle):
+    monkeypatch.setattr(http_client, "BUNDLES", [f"{tmp_path}{path}" for path in http_client.BUNDLES])
+    with receiver(tls=private_certificate(tmp_path)) as server:
+        os.renames(tmp_path / "certs/own.pem", f"{tmp_path}{bundle}")
+        send(server.url.replace("http", "https"))
+    assert len(server.requests) == 1
+
+
 @pytest.fixture
 def company(tmp_path, monkeypatch):
     """Return a server's context whose CA has no key usage. The machine's last possible bundle has that CA."""
