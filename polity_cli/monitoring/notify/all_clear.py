@@ -56,7 +56,7 @@ def outcome_of(incident: Incident, work: Work) -> str:
     It has not necessarily recovered, because a pause or `polity forget` also ends a problem.
     """
     role = incident.role
-    if incident.kind in _STATUS_UNAVAILABLE_KINDS:
+    if incident.kind == IncidentKind.NO_QUORUM:
         return f"the quorum is restored. {work.summary}"
     if not role or incident.level != Level.ERROR:
         return ""

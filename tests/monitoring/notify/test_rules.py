@@ -4,7 +4,8 @@ from itertools import product
 
 import pytest
 
-from polity_cli.monitoring.notify.snapshot import Retries
+from polity_cli.monitoring.notify.journal import IncidentKind
+from polity_cli.monitoring.notify.snapshot import Retries, StatusSnapshot
 from polity_cli.monitoring.notify.takeovers import Failover
 from polity_cli.monitoring.status.work import ScheduledJob, Service
 from polity_cli.roles.run.slots.runs import SlotOutcome, SlotRun
@@ -162,6 +163,17 @@ def test_a_lost_quorum_is_notified_once_and_resolves_no_other_problem():
     world.start("n1", "n2", "n3")
     assert world.run(60) == ["FAIL", "FAIL", "OK"]
     assert "the quorum is restored" in world.messages[2].subject
+
+
+def test_a_status_that_was_unreadable_for_another_reason_restores_no_quorum():
+    world = World()
+    world.show(60)
+    healthy = world.snapshot
+    world.snapshot = StatusSnapshot(obstacle=error(IncidentKind.NO_STATUS, None, "n1"))
+    assert world.run(200) == ["FAIL"]
+    world.snapshot = healthy
+    assert world.run(200) == ["FAIL", "OK"]
+    assert world.messages[1].subject.startswith("[polity] OK resolved: ")
 
 
 def test_a_disk_problem_is_not_resolved_by_its_node_becoming_unreachable():
