@@ -140,8 +140,10 @@ def _service_row(service: Service) -> _Row:
 def _lease(held: Service) -> str:
     if held.lease_s is None:
         return "-"
-    left = f"{duration(held.lease_left_s)} left" if held.lease_left_s else "not renewed"
-    return f"{duration(held.lease_s)}, {left}"
+    length = duration(held.lease_s, lease_s=held.lease_s)
+    if not held.lease_left_s:
+        return f"{length}, not renewed"
+    return f"{length}, {duration(held.lease_left_s, lease_s=held.lease_s)} left"
 
 
 def _job_row(job: ScheduledJob) -> _Row:

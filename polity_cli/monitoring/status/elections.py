@@ -160,9 +160,10 @@ def _expired_problem(facts: RoleFacts, seat: SeatFacts) -> Problem:
             "and no other node has taken over"
         )
         retire = f"`{recall_command(seat.name, seat.tenure)}`, and then {retire}"
+    lease = duration(facts.use.lease_s, lease_s=facts.use.lease_s)
     hint = (
         "the next election with a lease on an eligible node takes the role, so check the cron entry or "
-        f"timer that runs it. If its interval is longer than the lease of {duration(facts.use.lease_s)}, "
+        f"timer that runs it. If its interval is longer than the lease of {lease}, "
         f"raise --lease. If the role is no longer used, run {retire}"
     )
     down_holder = node if seat.gone else None

@@ -96,7 +96,8 @@ def _holder_gone_problem(facts: RoleFacts, seat: SeatFacts) -> Problem:
     text = _describe_holder(seat)
     release = f"release the role with `{recall_command(seat.name, seat.tenure)}`"
     if seat.lease is not None:  # after a recall, the next holder would wait for the lease too
-        left = f", in {duration(seat.lease.left_s)}" if seat.lease.left_s else ""
+        lease_s = facts.use.lease_s if facts.use else 0
+        left = f", in {duration(seat.lease.left_s, lease_s=lease_s)}" if seat.lease.left_s else ""
         hint = f"the role moves with the first election after its lease has expired{left}"
     elif seat.is_kept or (facts.use is not None and facts.use.kind is Kind.LOCK):
         text += "; the lock's command may have failed"  # only that node knows whether the lock has halted

@@ -173,9 +173,12 @@ def grouped(values: Iterable[tuple[str, str]]) -> str:
     return ", but ".join(f"{value} on {few(names)}" for value, names in nodes.items())
 
 
-def duration(seconds: float) -> str:
-    """Format a duration in the largest unit that gives a value of at least 2."""
+def duration(seconds: float, *, lease_s: int = 0) -> str:
+    """Format a duration in the largest unit that gives a value of at least 2.
+
+    The unit also divides `lease_s`. A lease is thus never rounded, and the time left never seems longer.
+    """
     for unit, length_s in (("days", 86_400), ("h", 3600), ("min", 60)):
-        if seconds >= 2 * length_s:
+        if seconds >= 2 * length_s and lease_s % length_s == 0:
             return f"{seconds / length_s:.0f} {unit}"
     return f"{seconds:.0f} s"

@@ -109,6 +109,14 @@ def test_a_roles_line_shows_its_lease_and_the_time_left(cluster, node):
     assert leases() == ["90 s, not renewed", "-"]
 
 
+@pytest.mark.parametrize(("lease_s", "shown"), [(150, "150 s"), (600, "10 min"), (9000, "150 min")])
+def test_the_length_of_a_lease_is_never_rounded(cluster, lease_s, shown):
+    lease_role(cluster.session("n1"), "poller", lease_s)
+    cluster.sleep(3 * lease_s)
+    assert f"the lease of {shown}, raise" in hint(cluster)
+    assert f"  {shown}, not renewed" in "\n".join(screen(read(cluster, "n2"), shows_all=True))
+
+
 @pytest.fixture
 def answering(monkeypatch):
     """The nodes whose agents send a report. All have published a port."""

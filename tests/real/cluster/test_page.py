@@ -1,6 +1,7 @@
 """The agent's status page, and the data behind it, on real agents."""
 
 import json
+import re
 import shlex
 import urllib.request
 from contextlib import ExitStack
@@ -15,6 +16,7 @@ from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.devcluster import wait_for
 from polity_cli.monitoring.http import web
 from polity_cli.monitoring.http.durations import Durations
+from polity_cli.monitoring.status.node_problems import duration
 from polity_cli.roles.run import pins
 from polity_cli.system.clock import Deadline
 from tests.monitoring.http.servers import serving
@@ -173,7 +175,7 @@ def test_every_role_with_a_problem_has_a_marked_row_with_its_next_step(nodes, ur
         assert browser.run(ROLES)[:2] == browser.run(MARKED) == ["zone-poller", "upgrade"]
         assert "check the cron entry" in browser.run(cells("zone-poller"))["help"]
         assert browser.run(cells("upgrade"))["help"].endswith("\npolity recall --holder n3 --term 1 upgrade")
-        assert browser.run(cells("report"))["holder"].endswith("lease 60\N{NO-BREAK SPACE}min")
+        assert browser.run(cells("report"))["holder"].count("lease 60\N{NO-BREAK SPACE}min, ") == 1
         check_appearance(browser, tmp_path / "problems")
         assert filtered(browser, "not renewed") == ["zone-poller"]
         assert filtered(browser, "Has Failed") == ["upgrade"]
@@ -228,6 +230,74 @@ def test_the_page_agrees_with_the_status(nodes, url, tmp_path):
         browser.wait_for(f"{text_of('#headline')} == 'n1 cannot reach a quorum.'")
         assert browser.run(cells("scheduler"))["holder"].startswith("n2")
         assert "come from the local records of n1" in browser.run(text_of("#detail"))
+
+
+def lease_on_page(browser, role):
+    return browser.run(cells(role))["holder"].partition("\nlease ")[2].replace("\N{NO-BREAK SPACE}", " ")
+
+
+def lease_in_status(node, role):
+    return re.search(rf"^{role}  .*  (\S.*)$", node.polity("status").stdout, re.MULTILINE)[1]
+
+
+BROKEN_OPTIONS = """[...document.querySelectorAll('code, .help, #problems .soft')].flatMap((element) => {
+    const walker = document.createTreeWalker(element, NodeFilter.SHOW_TEXT), found = [];
+    while (walker.nextNode()) {
+        for (const match of walker.currentNode.data.matchAll(/--\\w+/g)) {
+            const range = new Range();
+            range.setStart(walker.currentNode, match.index);
+            range.setEnd(walker.currentNode, match.index + match[0].length);
+            found.push([match[0], range.getClientRects().length > 1]);
+        }
+    }
+    return found;
+})"""
+
+
+@pytest.mark.slow
+def test_leases_times_and_commands_read_as_in_the_status(nodes, url, tmp_path):
+    n1, n2, n3 = nodes.nodes
+    for role, lease in (("long", "36000"), ("odd", "630"), ("lapsed", "1")):
+        assert ask(n1, "elect", role, "--lease", lease).code == OK
+    for node in (n1, n2):
+        assert ask(node, "elect", "pair", "--lease", "36000", "--max", "2").code == OK
+    assert n2.polity("run", "upgrade", "--keep-on-failure", "--", "false").returncode == 1
+    assert n2.polity("run", "backup", "--slot", "* * * * *", "--", "true").returncode == 0
+    with Browser(tmp_path / "profile") as browser:
+        browser.ask("Emulation.setTimezoneOverride", timezoneId="Asia/Tokyo")
+        browser.open(url)
+        browser.wait_for(f"{cells('lapsed')}.help && {cells('upgrade')}.help && {cells('backup')}.schedule")
+        assert lease_on_page(browser, "long") == lease_in_status(n1, "long") == "10 h, 10 h left"
+        assert lease_on_page(browser, "lapsed") == lease_in_status(n1, "lapsed") == "1 s, not renewed"
+        for shown in lease_on_page(browser, "odd"), lease_in_status(n1, "odd"):
+            assert re.fullmatch(r"630 s, \d+ s left", shown)
+        assert lease_on_page(browser, "pair") == "10 h, at least 10 h left"
+        lengths = [1, 119, 120, 149, 150, 210, 600, 7199, 7200, 9000, 86_400, 172_800, 216_000, 31_536_000]
+        assert browser.run(f"{lengths}.map((one) => [inUnits(one), inUnits(one, one)])") == [
+            [duration(one), duration(one, lease_s=one)] for one in lengths
+        ]
+
+        assert browser.run(text_of("#seen")).endswith("time zone Asia/Tokyo")
+        assert re.search(r"next run .*\d\d:\d\d Asia/Tokyo$", browser.run(cells("backup"))["schedule"])
+
+        # A lease that counts down must not cancel the selection of a command.
+        browser.run("""getSelection().selectAllChildren([...document.querySelectorAll('#roles code')]
+            .find((one) => one.innerText.includes('--holder n2')))""")
+        before = browser.run(cells("odd"))["holder"]
+        browser.wait_for(f"{cells('odd')}.holder != {json.dumps(before)}")
+        assert browser.run("getSelection().toString()") == "polity recall --holder n2 --term 1 upgrade"
+
+        for width in range(280, 430, 5):
+            browser.emulate(width=width)
+            options = browser.run(BROKEN_OPTIONS)
+            assert {"--holder", "--term", "--lease"} <= {option for option, _ in options}
+            assert [option for option, is_broken in options if is_broken] == [], width
+        check_appearance(browser, tmp_path / "leases")
+
+        n2.pause()
+        n3.pause()
+        browser.wait_for(f"{text_of('#headline')} == 'n1 cannot reach a quorum.'")
+        assert "left" not in lease_on_page(browser, "long")
 
 
 @pytest.mark.release

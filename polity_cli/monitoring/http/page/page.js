@@ -8,6 +8,8 @@ const FIRST_ROLES = 24; // how many rows a table has before "Show all" is clicke
 const FIRST_WAITERS = 5;
 const FIRST_PROBLEMS = 8;
 const WIDTHS = { services: [5, 5, 5, 5, 7.5], jobs: [5, 5, 5, 5, 7.5], roles: [5, 5, 4, 2, 3.5, 7.5] }; // of the columns
+const UNITS = [["days", 86400], ["h", 3600], ["min", 60]];
+const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone; // the browser's, in which the page shows its times
 const PAUSED = "(paused)";
 const COMMAND_STATES = ["halted", "suspended"]; // problems that take the place of a state, as in `polity status`
 const STATES = { crashing: "keeps failing", cut_off: "interrupted", overrun: "running too long" };
@@ -21,20 +23,29 @@ let isWaiting = false; // a request is in progress
 let wasOverdue = false; // when the page was last rendered
 let showsAll = false;
 let timer = 0;
-const shown = {}; // what each part of the page shows now
+const shown = {}; // the keys of the items that each part of the page shows now
 
 function make(tag, className, ...children) {
   const element = document.createElement(tag);
   if (className) element.className = className;
-  element.append(...children);
+  element.append(...children.flatMap(withWholeOptions));
   return element;
+}
+
+// Keeps a line from breaking after the dashes of an option. Unlike a joining character, this does not change a copied command.
+function withWholeOptions(child) {
+  if (typeof child !== "string") return [child];
+  return child.split(/(\B--?[a-z][\w-]*)/).filter(Boolean).map((part) => {
+    if (!/^--?[a-z][\w-]*$/.test(part)) return part;
+    return Object.assign(document.createElement("span"), { className: "option", textContent: part });
+  });
 }
 
 // Isolates a name, so that right-to-left text does not reorder its surroundings.
 const named = (text) => make("bdi", "", text);
 
 // Prevents a line break between a number and its unit.
-const unbroken = (text) => text.replace(/(\d) (?=(s|min|h)\b)/g, "$1\u00a0");
+const unbroken = (text) => text.replace(/(\d) (?=(s|min|h|days)\b)/g, "$1\u00a0");
 
 function listed(names) {
   const few = names.length > 4 ? [...names.slice(0, 3), `${names.length - 3} others`] : names;
@@ -66,9 +77,23 @@ function time(iso) {
 
 const duration = (start, end) => inUnits(Math.max(0, (new Date(end) - new Date(start)) / 1000));
 
-function inUnits(seconds) {
-  if (seconds < 120) return `${seconds} s`;
-  return seconds < 7200 ? `${Math.round(seconds / 60)} min` : `${Math.round(seconds / 3600)} h`;
+// Python rounds a half to the even number.
+const rounded = new Intl.NumberFormat("en", { maximumFractionDigits: 0, roundingMode: "halfEven", useGrouping: false }).format;
+
+// Formats seconds like `duration` in status/node_problems.py, in a unit that divides the length of the lease.
+function inUnits(seconds, lease = 0) {
+  const [unit, length] = UNITS.find(([, one]) => seconds >= 2 * one && lease % one === 0) ?? ["s", 1];
+  return `${rounded(seconds / length)} ${unit}`;
+}
+
+// Describes the lease of an elected role. The status has only the shortest time left among the role's seats.
+function leaseText({ lease_s: length, lease_left_s: left, holders }) {
+  if (!length) return "";
+  const lease = `lease ${inUnits(length, length)}`;
+  if (!isCurrent()) return lease;
+  const hasSeats = holders.length > 1;
+  if (!left) return `${lease}, not renewed${hasSeats ? " on some seats" : ""}`;
+  return `${lease}, ${hasSeats ? "at least " : ""}${inUnits(left, length)} left`;
 }
 
 // shard-2 comes before shard-10.
@@ -192,7 +217,7 @@ function sentence(text) {
 
 // Renders the parts of a text that are in `backticks` as code.
 function withCommands(text) {
-  return text.split("`").map((part, index) => (index % 2 ? make("code", "", part) : part));
+  return text.split("`").map((part, index) => (index % 2 ? make("code", "", part) : unbroken(part)));
 }
 
 const address = (text) => (text ? [" ", make("span", "address", text)] : []);
@@ -308,14 +333,14 @@ function jobRow(job) {
     cell(
       "schedule",
       job.line && line("", make("code", "", job.line), ...address(job.zone)),
-      job.next && line("soft", "next run ", time(job.next)),
+      job.next && line("soft", "next run ", time(job.next), ...address(job.zone === ZONE ? "" : ZONE)),
     ),
   ]);
 }
 
 function roleRow(row) {
   const holder = isHeld(row) ? holderOf(row) : [make("span", "soft", row.holder === PAUSED ? "paused" : "vacant")];
-  const lease = isHeld(row) && row.lease && line("note", unbroken(`lease ${inUnits(row.lease)}`));
+  const lease = isHeld(row) && row.lease && line("note", unbroken(row.lease));
   const slot = row.slot ? ["for the slot ", make("bdi", "slot", row.slot), row.reason && "; "] : [];
   return tableRow("roles", { ...row, seats: [row] }, [
     cell("holder", ...holder, row.commandState && make("span", "accent", row.commandState), lease),
@@ -389,11 +414,17 @@ function slotItem([role, runs]) {
   return make("li", "", make("span", "line", make("b", "", named(role)), strip(runs)), make("span", "soft", ...startOf(latest), ", ", text));
 }
 
-// Replaces a part of the page only if it has changed, which preserves the selection and the focus.
+// Replaces only the items that have changed, which preserves a selection in the others while a lease counts down.
 function show(id, data, makeItem) {
-  const key = JSON.stringify([data, new Date().toDateString()]);
-  if (shown[id] !== key) $(id).replaceChildren(...data.map(makeItem));
-  shown[id] = key;
+  const today = new Date().toDateString();
+  const keys = data.map((item) => JSON.stringify([item, today]));
+  const nodes = [...$(id).childNodes];
+  data.forEach((item, index) => {
+    if (index >= nodes.length) $(id).append(makeItem(item));
+    else if (keys[index] !== shown[id]?.[index]) nodes[index].replaceWith(makeItem(item));
+  });
+  for (const node of nodes.slice(data.length)) node.remove();
+  shown[id] = keys;
   return data.length > 0;
 }
 
@@ -416,7 +447,7 @@ function tables(runs) {
   });
   const [services, jobs] = [state.work?.services ?? [], state.work?.jobs ?? []].map((found) => found.map(detailed));
   const byRole = new Map([...services, ...jobs].map((work) => [work.role, work]));
-  const leases = new Map((state.work?.held ?? []).map((held) => [held.role, held.lease_s]));
+  const leases = new Map((state.work?.held ?? []).map((held) => [held.role, leaseText(held)]));
   const others = [];
   for (const row of state.roles) {
     const work = byRole.get(row.role) ?? byRole.get(roleOf(row.role));
@@ -532,7 +563,7 @@ function render() {
   $("data").classList.toggle("old", isOld);
   const asked = new Date(state.asked);
   const askedAt = `${dayOf(asked)} ${asked.toLocaleTimeString("en-GB")}`.trim();
-  $("seen").textContent = state.node ? `reported by ${state.node} at ${askedAt}` : askedAt;
+  $("seen").textContent = `${state.node ? `reported by ${state.node} at ` : ""}${askedAt} · time zone ${ZONE}`;
   $("electorate").hidden = !show("voters", voters.map((voter) => [voter, addressOf(voter.node)]), voterItem);
   show("nodes", isOld ? [] : nodeNotes(), (text) => make("li", "", text));
   $("data").hidden = isOld && !state.roles.length;
