@@ -276,6 +276,8 @@ class SerfUntrusted(SerfUnreachable):
     This counts as an unreachable Serf agent and is retried, so a local user cannot use it to stop a service.
     """
 
+    user = ""  # internal: the name or ID of that user, for another hint
+
 
 class SerfTimeout(SerfError, TimeoutError):
     """The Serf agent did not answer in time."""

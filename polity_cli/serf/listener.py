@@ -9,7 +9,7 @@ import os
 import socket
 import struct
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 from polity_cli.errors import SerfUntrusted
 lazy from polity_cli.system import systemd
@@ -53,12 +53,27 @@ def check_user(uid: int | None, addr: str, serf_user: str | None) -> None:
     if _is_user(uid, serf_user) if serf_user else _is_trusted_by_default(uid):
         return
     user = account_name(uid) or str(uid)
-    raise SerfUntrusted(
+    error = SerfUntrusted(
         f"not sending the Serf RPC token: the program at {addr} runs as the user {user}, "
         "which is not trusted",
-        hint=f'run `ss -ltnp` to identify the program. If it is your Serf agent, set rpc_user = "{user}" in '
-        "polity.toml, or POLITY_RPC_USER. Otherwise stop it",
+        hint=_hint(f'pass serf_user="{user}" to SerfClient'),
     )
+    error.user = user
+    raise error
+
+
+@contextmanager
+def hinting_at_rpc_user() -> Iterator[None]:
+    """Make a SerfUntrusted name the setting `rpc_user`, for a caller that takes `serf_user` from there."""
+    try:
+        yield
+    except SerfUntrusted as error:
+        error.hint = _hint(f'set rpc_user = "{error.user}" in polity.toml, or POLITY_RPC_USER')
+        raise
+
+
+def _hint(remedy: str) -> str:
+    return f"run `ss -ltnp` to identify the program. If it is your Serf agent, {remedy}. Otherwise stop it"
 
 
 def serf_user_for(uid: int) -> str:

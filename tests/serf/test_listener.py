@@ -123,7 +123,18 @@ def test_a_later_auth_is_checked_too():
     ):
         serf.auth(KEY)
     assert heard == []
+    assert 'serf_user="ann"' in raised.value.hint
+
+
+def test_the_hint_names_what_the_caller_can_set():
+    with program(1000) as (addr, _), pytest.raises(SerfUntrusted) as raised:
+        SerfClient.connect(addr, auth_key=KEY)
+    assert 'serf_user="ann"' in raised.value.hint
+    assert "rpc_user" not in raised.value.hint.lower()
+    with program(1000) as (addr, _), pytest.raises(SerfUntrusted) as raised:
+        connect_to_serf(load(config=os.devnull, environ={"SERF_RPC_ADDR": addr, "SERF_RPC_AUTH": KEY}))
     assert 'rpc_user = "ann"' in raised.value.hint
+    assert "serf_user" not in raised.value.hint
 
 
 def test_a_follower_waits_for_the_real_serf():

@@ -16,6 +16,7 @@ from polity_cli.core.voter.ledger import BUSY_TIMEOUT_S, Ledger, ledger_path
 from polity_cli.core.voter.schema import UnreadableLedger, ledger_error
 from polity_cli.errors import BadConfiguration
 from polity_cli.serf.client import SerfClient
+from polity_cli.serf.listener import hinting_at_rpc_user
 from polity_cli.system import disks, uwsgi
 from polity_cli.system.clock import Deadline
 from polity_cli.system.threads import start_thread
@@ -44,13 +45,14 @@ def connect_to_serf(settings: Settings, limit_s: float = SERF_LIMIT_S) -> SerfCl
 
 def open_client[C: SerfClient](kind: type[C], settings: Settings, limit_s: float = SERF_LIMIT_S) -> C:
     """Like `connect_to_serf`, but for any subclass of `SerfClient`."""
-    return kind.connect(
-        settings.rpc_addr,
-        auth_key=settings.rpc_auth,
-        serf_user=settings.rpc_user,
-        connect_timeout_s=min(SERF_LIMIT_S / 2, limit_s),
-        timeout_s=min(SERF_LIMIT_S, limit_s),
-    )
+    with hinting_at_rpc_user():
+        return kind.connect(
+            settings.rpc_addr,
+            auth_key=settings.rpc_auth,
+            serf_user=settings.rpc_user,
+            connect_timeout_s=min(SERF_LIMIT_S / 2, limit_s),
+            timeout_s=min(SERF_LIMIT_S, limit_s),
+        )
 
 
 def check_reload(old: Settings, new: Settings, process: str, limit_s: float = SERF_LIMIT_S) -> None:
