@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from polity_cli.core.client.session import Session
-from polity_cli.core.config.environment import SYSTEM_CONFIG, config_paths, user_config_path
+from polity_cli.core.config.environment import SYSTEM_CONFIG, config_paths
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.merge import NODE_KEYS
 from polity_cli.core.config.settings import Settings
@@ -19,20 +19,16 @@ from polity_cli.system.processes import predates
 
 def check_ignored_settings(config: str | None) -> Iterator[Finding]:
     """Warn if the system's configuration file overrides this user's. `config` is `--config`."""
-    paths, own = config_paths(config, os.environ), user_config_path(os.environ)
-    if SYSTEM_CONFIG not in paths or not os.path.isfile(own) or os.path.samefile(own, SYSTEM_CONFIG):
+    paths = config_paths(config, os.environ)
+    if len(paths) < 2:
         return
-    if own in paths:
-        with suppress(BadConfiguration):  # the first check reports it
-            system, mine = (read_config(path).values for path in paths)
-            in_both = [key for key in NODE_KEYS if key in system and key in mine]
-            if keys := [key for key in in_both if mine[key] != system[key]]:
-                text = f"{SYSTEM_CONFIG} overrides {', '.join(keys)} in {own}"
-                advice = "delete those lines from your file, or set POLITY_CONFIG to use only that file"
-                yield Finding("ignored file", WARN, text, advice)
-    elif os.geteuid() == os.stat(own).st_uid == 0:
-        text = f"root reads only {SYSTEM_CONFIG}, and ignores {own}"
-        yield Finding("ignored file", WARN, text, f"move its settings to {SYSTEM_CONFIG}, and delete it")
+    with suppress(BadConfiguration):  # the first check reports it
+        system, mine = (read_config(path).values for path in paths)
+        in_both = [key for key in NODE_KEYS if key in system and key in mine]
+        if keys := [key for key in in_both if mine[key] != system[key]]:
+            text = f"{SYSTEM_CONFIG} overrides {', '.join(keys)} in {paths[-1]}"
+            advice = "delete those lines from your file, or set POLITY_CONFIG to use only that file"
+            yield Finding("ignored file", WARN, text, advice)
 
 
 def check_http(settings: Settings, session: Session) -> Iterator[Finding]:

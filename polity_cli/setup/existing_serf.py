@@ -43,8 +43,8 @@ class SerfAccess(NamedTuple):
         """
         if has_address and self._differs_from(settings.rpc_addr):
             raise BadConfiguration(
-                f"you specified the Serf agent at {self.rpc_addr}, but {settings.config} has "
-                f"{settings.rpc_addr}",
+                f"you specified the Serf agent at {self.rpc_addr}, but "
+                f"{settings.file_with('rpc_addr')} has {settings.rpc_addr}",
                 hint="correct rpc_addr in that file, or leave out --rpc-addr and SERF_RPC_ADDR",
             )
         if self.rpc_auth and settings.rpc_auth not in (None, self.rpc_auth):

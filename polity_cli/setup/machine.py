@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from polity_cli.core.client.connect import connect_to_serf
 from polity_cli.core.client.local import entered_record, node_name
-from polity_cli.core.config.environment import SYSTEM_CONFIG
+from polity_cli.core.config.environment import SYSTEM_CONFIG, root_config_path
 from polity_cli.core.config.file import read_config
 from polity_cli.core.config.settings import Settings, is_protected, load
 from polity_cli.core.consensus.voter_list import VoterList
@@ -19,7 +19,7 @@ from polity_cli.doctor.serf_unit import SERF_UNIT
 from polity_cli.errors import BadConfiguration, SerfAuthError, SerfUnreachable, SerfUntrusted
 from polity_cli.monitoring.reports.serf_setup import NODE_FILE
 from polity_cli.serf.config import DEFAULT_DIRECTORY, SerfConfig, read_serf_config
-from polity_cli.serf.listener import account_name, check_user
+from polity_cli.serf.listener import account_name, check_user, hinting_at_rpc_user
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.serf.types import Member
 from polity_cli.setup.existing_serf import SerfAccess
@@ -40,6 +40,7 @@ class Paths(NamedTuple):
     config: str = SYSTEM_CONFIG
     serf_directory: str = DEFAULT_DIRECTORY
     keyring: str = KEYRING
+    root_config: str = root_config_path()
 
     @property
     def token(self) -> str:
@@ -65,7 +66,7 @@ class LocalMachine(NamedTuple):
     """The configuration and the services that were found on this machine.
 
     `settings` are those of polity's units, plus the RPC address and token from Serf's files. `toml_keys` are
-    the top-level keys in polity's configuration file. If `original` is set, the machine is a clone that is
+    the top-level keys in the system's `polity.toml`. If `original` is set, the machine is a clone that is
     about to become a new node.
     """
 
@@ -151,18 +152,21 @@ def inspect_machine(
 
     With `may_lack_token`, Serf may have started before the token was written to the files.
     """
-    # The units see neither this shell's environment nor this user's configuration.
+    # The units run as root, and do not see this shell's environment.
     path = paths.config if os.path.exists(paths.config) else os.devnull
     toml_keys = read_config(path).values.keys()
+    has_root_file = os.path.exists(paths.root_config) and not os.path.samefile(paths.root_config, path)
+    settings = load(files=(path, paths.root_config) if has_root_file else (path,), environ={})
+    has_address = "rpc_addr" in settings.sources
+    is_bound = has_address or (is_protected() and bool(settings.rpc_auth))  # to its token's Serf
     access = access or SerfAccess()
-    settings = load(config=path, environ={})
-    is_bound = "rpc_addr" in toml_keys or (is_protected() and bool(settings.rpc_auth))  # to its token's Serf
     settings = access.complete(settings, has_address=is_bound)
     unit = systemd.find_unit(SERF_UNIT)
     config = read_serf_config(settings.rpc_addr, unit.pid if unit else 0, paths.serf_directory)
     if settings.rpc_auth or config.text("rpc_auth"):
         # Serf's process determines where the token is sent and written, so its user must be trusted.
-        check_user(config.uid, settings.rpc_addr, settings.rpc_user)
+        with hinting_at_rpc_user():
+            check_user(config.uid, settings.rpc_addr, settings.rpc_user)
     for file, error in config.unreadable.items():
         raise BadConfiguration(f"cannot read Serf's file {file}: {error}", hint="correct it or move it away")
     if not config.directory:
@@ -171,7 +175,7 @@ def inspect_machine(
             hint="to use this Serf agent as it is, run `polity agent --install` instead. Otherwise "
             f"add -config-dir={paths.serf_directory} to its command, create the directory, and restart Serf",
         )
-    if "rpc_addr" not in toml_keys:
+    if not has_address:
         settings = settings._replace(rpc_addr=config.text("rpc_addr") or settings.rpc_addr)
     access.check_found(settings.rpc_addr)
     settings = settings._replace(rpc_auth=settings.rpc_auth or config.text("rpc_auth") or None)
@@ -185,6 +189,9 @@ def inspect_machine(
         serf = _running_serf(settings._replace(rpc_auth=None))
     if serf is None and unit is not None and not unit.pid and not unit.is_masked:
         _check_stopped_unit(unit, config.directory)
+    if settings.sources.get("rpc_auth_file") == paths.root_config:
+        # The hook and the group cannot read root's home, so the setup saves a copy, as for any other token.
+        settings = settings._replace(rpc_auth_file=None)
     return LocalMachine(paths, settings, toml_keys, config, serf, unit, systemd.find_unit(AGENT_UNIT))
 
 

@@ -73,7 +73,7 @@ def _stale_listeners(machine: LocalMachine, address: GossipAddress) -> Iterator[
         for name, table in (("http", machine.settings.http), ("direct", machine.settings.direct)):
             if table and table.host == former[0]:
                 yield (
-                    f"[{name}] in {machine.paths.config} still has {table.host}: change it to "
+                    f"[{name}] in {machine.settings.file_with(name)} still has {table.host}: change it to "
                     f"{address.host}, and run `systemctl reload polity`"
                 )
 

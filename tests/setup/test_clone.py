@@ -31,7 +31,12 @@ def join(tmp_path, monkeypatch, hardware):
     monkeypatch.setattr(clone, "is_agent_up", lambda settings, node: False)  # it asks this machine's Serf
     monkeypatch.setattr("polity_cli.serf.config.process_at", lambda address: None)
     monkeypatch.setattr("polity_cli.setup.files.GROUP", grp.getgrgid(os.getegid()).gr_name)
-    paths = Paths(str(tmp_path / "polity.toml"), str(tmp_path), str(tmp_path / "lib/keyring"))
+    paths = Paths(
+        str(tmp_path / "polity.toml"),
+        str(tmp_path),
+        str(tmp_path / "lib/keyring"),
+        str(tmp_path / "root.toml"),
+    )
     (tmp_path / "polity.toml").write_text('state_dir = "state"\n')
     (tmp_path / "state").mkdir()
 

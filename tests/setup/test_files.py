@@ -32,7 +32,12 @@ def set_up(tmp_path, monkeypatch):
     monkeypatch.setattr(machines, "_running_serf", lambda settings: None)
     monkeypatch.setattr("polity_cli.serf.config.process_at", lambda address: None)
     monkeypatch.setattr("polity_cli.setup.files.GROUP", grp.getgrgid(GID).gr_name)
-    paths = Paths(str(tmp_path / "polity.toml"), str(tmp_path), str(tmp_path / "lib/keyring"))
+    paths = Paths(
+        str(tmp_path / "polity.toml"),
+        str(tmp_path),
+        str(tmp_path / "lib/keyring"),
+        str(tmp_path / "root.toml"),
+    )
 
     def run(seeds=(), protects=False, **options):
         machine = inspect_machine(paths)
@@ -59,6 +64,23 @@ def test_a_second_run_keeps_the_choices_of_the_first(set_up, tmp_path):
     (calls_voters,) = read(tmp_path / "polity.json").pop("event_handlers")
     assert calls_voters.startswith("member-join,member-failed,member-leave,")
     assert "tags" not in read(tmp_path / "polity.json")
+    assert set_up().files == []
+
+
+@pytest.mark.parametrize("has_system_file", [False, True])
+def test_the_setup_agrees_with_roots_own_file_and_shares_its_access(set_up, tmp_path, has_system_file):
+    if has_system_file:
+        (tmp_path / "polity.toml").touch()
+    (tmp_path / "private").write_text("secret")
+    own = 'namespace = "db"\nrpc_addr = "127.0.0.1:7000"\nrpc_auth_file = "private"'
+    (tmp_path / "root.toml").write_text(own)
+    set_up(name="n1")
+    assert read(tmp_path / "polity.json")["tags"] == {"db": "voter"}
+    serf = read(tmp_path / "polity-node.json")
+    assert (serf["rpc_addr"], serf["rpc_auth"]) == ("127.0.0.1:7000", "secret")
+    system = tomllib.loads((tmp_path / "polity.toml").read_text())
+    assert (system["rpc_addr"], system["rpc_auth_file"]) == ("127.0.0.1:7000", str(tmp_path / "rpc-token"))
+    assert (tmp_path / "rpc-token").read_text() == "secret\n"
     assert set_up().files == []
 
 
@@ -257,8 +279,9 @@ def test_the_voter_can_read_its_copy_of_the_token(set_up, token, tmp_path, monke
 def test_another_users_program_does_not_decide_where_the_token_goes(set_up, token, tmp_path, monkeypatch):
     token()
     as_user(monkeypatch, 65534)
-    with pytest.raises(SerfUntrusted):
+    with pytest.raises(SerfUntrusted) as raised:
         set_up(name="n1")
+    assert "set rpc_user" in raised.value.hint
     assert not (tmp_path / "polity-node.json").exists()
 
 

@@ -62,7 +62,7 @@ def plan_change(in_cron: AgentCommand, values: Mapping[str, str]) -> SettingsCha
                 f"nothing was changed, because your crontab sets {name} to another value",
                 hint="run `crontab -e` to delete that line, and repeat this command",
             )
-        if sources.get(key, path) != path:
+        if path != SYSTEM_CONFIG and sources.get(key, path) != path:  # the system's file wins
             raise BadConfiguration(
                 f"nothing was changed, because {sources[key]} sets {key} to another value",
                 hint=f"have root correct that line. Or, to use only your own file, create {path}, put the "

@@ -115,7 +115,7 @@ def this_machine(options: SetupOptions) -> LocalMachine:
         )
     serf_program()
     machine = inspect_machine(Paths(), options.access)
-    is_chosen = "rpc_addr" in machine.toml_keys or machine.node_file in machine.config.sources
+    is_chosen = "rpc_addr" in machine.settings.sources or machine.node_file in machine.config.sources
     if machine.serf is None and not is_chosen:
         check_no_other_serf(machine.settings.rpc_addr, machine.paths.config)
     if not options.request.allows_no_token:

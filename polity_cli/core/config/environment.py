@@ -6,15 +6,20 @@ The hook imports this module for every Serf query, so it avoids importing the co
 import os
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from polity_cli.core.config.agent_records import all_recorded_state_dirs, has_ledger, recorded_state_dir
 from polity_cli.core.config.paths import expand_home, expanded
 from polity_cli.errors import BadInput
 from polity_cli.system.shell import unquoted
-lazy from polity_cli.core.config.merge import merge_files
+lazy from polity_cli.core.config.merge import NODE_KEYS, merge_files
+
+with suppress(ImportError):  # `polity_cli.testing` runs on any system
+    import pwd
 
 DEFAULT_NAMESPACE = "polity"
 SYSTEM_CONFIG = "/etc/polity/polity.toml"
+_IN_HOME = ".config/polity/polity.toml"
 _NO_HOME = "/nonexistent"
 """The home directory that Debian gives to system users who have no home."""
 
@@ -93,19 +98,38 @@ def config_paths(option: str | None, environ: Mapping[str, str], home: str = "")
     own = user_config_path(environ, home)
     if not os.path.exists(SYSTEM_CONFIG):
         return (own,) if os.path.exists(own) else ()
-    # Root's commands must agree with its units, and under sudo HOME may be another user's.
-    is_root = home == "/root" if home else os.geteuid() == 0
-    if is_root or not os.path.exists(own) or os.path.samefile(own, SYSTEM_CONFIG):
+    if not os.path.exists(own) or os.path.samefile(own, SYSTEM_CONFIG):
         return (SYSTEM_CONFIG,)
     return SYSTEM_CONFIG, own
 
 
 def own_config_path(paths: Sequence[str], environ: Mapping[str, str]) -> str:
-    """Return the file to which a user who reads `paths` adds settings. It may not exist yet."""
+    """Return the file to which a user who reads `paths` adds settings. It may not exist yet.
+
+    Raises BadConfiguration.
+    """
+    is_root = os.geteuid() == 0
+    if is_root and SYSTEM_CONFIG in paths and merge_files([SYSTEM_CONFIG]).values.keys() & NODE_KEYS:
+        return SYSTEM_CONFIG  # root's own file could not change those keys
     is_named = variable(environ, "POLITY_CONFIG")
-    if paths and (paths[-1] != SYSTEM_CONFIG or is_named or os.geteuid() == 0):
+    if paths and (paths[-1] != SYSTEM_CONFIG or is_named or is_root):
         return paths[-1]
     return user_config_path(environ)
+
+
+def root_config_path() -> str:
+    """Return the file that root adds to the system's.
+
+    It depends on no variable. Under `sudo -E` they are another user's, whose `only_if` must not run as root,
+    and root's commands must agree with its units.
+    """
+    return os.path.join(_root_home(), _IN_HOME)
+
+
+def _root_home() -> str:
+    with suppress(KeyError):  # a container may have no user database
+        return pwd.getpwuid(0).pw_dir or "/root"
+    return "/root"
 
 
 def user_config_path(environ: Mapping[str, str], home: str = "") -> str:
@@ -113,7 +137,10 @@ def user_config_path(environ: Mapping[str, str], home: str = "") -> str:
 
     Unless XDG_CONFIG_HOME has such a file, the shell reads the same one as cron, which lacks that variable.
     """
-    standard = expand_home(f"{home or '~'}/.config/polity/polity.toml")
+    is_root = home in ("/root", _root_home()) if home else os.geteuid() == 0
+    if is_root and os.path.exists(SYSTEM_CONFIG):
+        return root_config_path()
+    standard = expand_home(f"{home or '~'}/{_IN_HOME}")
     if not environ.get("XDG_CONFIG_HOME"):
         return standard
     path = os.path.join(environ["XDG_CONFIG_HOME"], "polity", "polity.toml")

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -121,8 +121,12 @@ def load(
     config: str | None = None,
     zone: str | None = None,
     environ: Mapping[str, str] = os.environ,
+    files: Sequence[str] | None = None,
 ) -> Settings:
-    """Return the settings for these options. Raises BadConfiguration and BadInput."""
+    """Return the settings for these options. Raises BadConfiguration and BadInput.
+
+    `files` replaces the configuration files that `config` and `environ` select.
+    """
     options = {
         "rpc_addr": rpc_addr,
         "rpc_auth_file": rpc_auth_file,
@@ -130,7 +134,7 @@ def load(
         "namespace": namespace,
         "zone": zone,
     }
-    paths = config_paths(config, environ)
+    paths = tuple(files) if files else config_paths(config, environ)
     from_file, tables, sources = merged = merge_files(paths)
     for key, check in ("namespace", check_namespace), ("zone", check_zone):
         if key in from_file:

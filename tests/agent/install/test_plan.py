@@ -1,10 +1,11 @@
 """After an installation, the agent and the user's own cron entries have the settings of the shell."""
 
+import os
 from functools import partial
 
 import pytest
 
-from polity_cli.agent.install import existing
+from polity_cli.agent.install import existing, saved_settings
 from polity_cli.agent.install.command import AgentCommand, arguments_of
 from polity_cli.agent.install.crontab import Crontab
 from polity_cli.agent.install.plan import plan_installation, wanted_command
@@ -115,6 +116,28 @@ def test_the_agent_loses_neither_the_systems_file_nor_one_that_cron_cannot_find(
         node.install(shell)
     hidden.rename(node.config)
     assert node.install(shell) == "--vote --expect 3"
+
+
+@pytest.mark.parametrize(
+    ("system", "own", "changed"),
+    [
+        ("[roles.a]", 'rpc_addr = "127.0.0.1:1"', 1),
+        ("[roles.a]", None, 0),
+        ('rpc_addr = "127.0.0.1:1"', "[roles.a]", 0),
+        ('rpc_user = "serf"', 'rpc_addr = "127.0.0.1:1"', 0),
+    ],
+)
+def test_root_saves_its_settings_and_token_where_they_take_effect(
+    node, config_files, monkeypatch, system, own, changed
+):
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    path = config_files(system, own)[changed]
+    monkeypatch.setattr(saved_settings, "SYSTEM_CONFIG", config_files(None, None)[0])
+    assert node.install(SERF) == "--vote --expect 3"
+    saved = load(environ={})
+    assert (saved.rpc_addr, saved.rpc_auth) == ("127.0.0.1:7400", "secret")
+    assert saved.sources["rpc_addr"] == path
+    assert os.path.dirname(saved.rpc_auth_file) == os.path.dirname(path)
 
 
 def test_options_last_until_they_are_replaced(node):

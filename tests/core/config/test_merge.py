@@ -1,6 +1,7 @@
 """A user's configuration file adds to the system's."""
 
 import os
+import pwd
 
 import pytest
 
@@ -15,6 +16,12 @@ from tests.support.homes import config_files as config_files
 from tests.support.homes import home as home
 
 ONLY_IF = '[roles.web]\nonly_if = ["false"]\n'
+
+
+@pytest.fixture
+def as_root(home, monkeypatch):
+    """Act as root, whose home in the user database is `home`."""
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
 
 
 def test_a_file_with_only_comments_changes_nothing(config_files):
@@ -92,20 +99,41 @@ def test_a_link_to_the_systems_file_adds_nothing(config_files):
     assert load().config_files == (system,)
 
 
-def test_root_reads_its_own_file_only_without_the_systems(config_files, monkeypatch):
-    monkeypatch.setattr(os, "geteuid", lambda: 0)
-    config_files(None, ONLY_IF)
-    assert load().roles
+def test_a_table_in_the_systems_file_does_not_hide_roots_token(config_files, as_root, home):
+    (home / "token").write_text("secret")
+    files = config_files("[roles.backup]\npriority = 1", f'rpc_auth_file = "{home}/token"\n{ONLY_IF}')
+    settings = load()
+    assert (settings.config_files, settings.rpc_auth) == (files, "secret")
+    assert [policy.role for policy in settings.roles] == ["backup", "web"]
     assert not list(check_ignored_settings(None))
-    _, own = config_files("", None)
-    assert not load().roles
-    if os.getuid():
-        return  # the file is not root's, as under sudo
-    (finding,) = check_ignored_settings(None)
-    assert own in finding.text
+
+
+@pytest.mark.parametrize(("variable", "value"), [("HOME", "ann"), ("XDG_CONFIG_HOME", "ann/.config")])
+@pytest.mark.parametrize("own_text", [None, ""], ids=["no file", "a file"])
+def test_root_adds_no_other_users_file_to_the_systems(
+    config_files, as_root, home, monkeypatch, variable, value, own_text
+):
+    (anns := home / "ann/.config/polity/polity.toml").parent.mkdir(parents=True)
+    anns.write_text(ONLY_IF)
+    monkeypatch.setenv(variable, str(home / value))
+    assert load().config_files == (str(anns),)
+    files = config_files("", own_text)
+    assert load().config_files == (files[:1] if own_text is None else files)
+
+
+def test_root_needs_no_entry_in_the_user_database(monkeypatch):
+    monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
+    assert environment.root_config_path() == "/root/.config/polity/polity.toml"
+
+
+def test_a_unit_of_root_has_both_files(config_files, home):
+    config_files('namespace = "db"', 'rpc_addr = "127.0.0.1:1"')
+    environ = {"HOME": "/root", "XDG_CONFIG_HOME": "/nonexistent"}
+    assert target_of_command(["polity", "agent"], environ, "/") == ("db", "127.0.0.1", 1)
 
 
 def test_the_unit_of_another_user_has_both_files(config_files, home, monkeypatch):
+    monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
     config_files('namespace = "db"', 'rpc_addr = "127.0.0.1:1"')
     monkeypatch.setattr(os, "geteuid", lambda: 0)
     assert target_of_command(["polity", "agent"], {"HOME": str(home)}, "/") == ("db", "127.0.0.1", 1)

@@ -27,7 +27,8 @@ which are in use. If you have none, create the file and its directory:
 | `~/.config/polity/polity.toml`, unless `$XDG_CONFIG_HOME` has one | you run the agent, as with pipx |
 
 A key or table in your file replaces the system's key or whole table of that name, except that the system's
-`rpc_*`, `state_dir` and `namespace` win. Root reads only the system's file, if that exists.
+`rpc_*`, `state_dir` and `namespace` win. If the system's file exists, root ignores `HOME` and
+`XDG_CONFIG_HOME`, so that `sudo -E` does not add another user's file.
 
 ## Reloading
 

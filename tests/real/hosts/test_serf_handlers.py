@@ -89,8 +89,9 @@ class SerfAsSystemUser(SerfAsRoot):
 
     def set_up(self, host):
         host.do(f"useradd --system --user-group --home-dir {self.home} --shell /usr/sbin/nologin serf")
-        recipe = TOKEN_RECIPE.replace("dir=~/.config/polity", inline("dir=")).replace('"root"', '"serf"')
-        host.do("\n".join([recipe, *commands("Sharing the token")]))
+        host.do("\n".join([f"export {SERF_ENV}", *commands("If Serf's user has no home directory")]))
+        lines = TOKEN_RECIPE[TOKEN_RECIPE.index("cat >>") :].replace('"root"', '"serf"')
+        host.do(f"export {SERF_ENV}; dir=/etc/polity\n{lines}")
         drop_in = "[Service]\nUser=serf\nExecStartPre=\n"
         host.install("/etc/systemd/system/serf.service.d/user.conf", drop_in)
         host.do("systemctl daemon-reload")
