@@ -618,7 +618,8 @@ class Polity:
         Args:
             node: The node to drain. The default is this node.
             reason: A comment for `polity status`.
-            force: Also stop running jobs and locks, and services that have no standby.
+            force: Also stop running jobs and locks, and services that have no standby. Do not wait for the
+                lease of an election.
             keep: A hold to leave in place, for example a reboot lock around this call.
             timeout_s: The time limit.
 

@@ -108,6 +108,9 @@ class _FakeLeases(Leases):
         for role in self._session.holders():
             for place in _queue(self._blocks, role).places:
                 leases.append(m.RunningLease(place.name(role), place.node, place.ticket, 1000 * _LEASE_S))
+        for name, (elected, expiry) in list(self._blocks.voters.election_leases.items()):
+            if left_ms := ceil(1000 * expiry.left_s()):
+                leases.append(m.RunningLease(name, str(elected.node), elected.term, left_ms))
         return [tuple(leases)]
 
     @override

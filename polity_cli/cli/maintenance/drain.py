@@ -35,7 +35,7 @@ def drain(node: str | None, force: bool, reason: str, options: Options) -> int:
 
     Use this before you patch or reboot a node. Services switch over to their standbys one at a time. The
     command waits for running jobs and locks to finish. If a service has no standby that can take over, it
-    waits for one.
+    waits for one. It recalls each role that was elected with --lease, and waits until the lease has expired.
 
     The exit status is 0 only when nothing runs on NODE, and the undrained voters that can write to their
     disks form a quorum. Without --force, each moved service must also have been up elsewhere for 5 seconds.

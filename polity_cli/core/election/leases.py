@@ -2,7 +2,7 @@
 
 Such a lease promises that no other node's election with a lease succeeds before it expires. The voters store
 it like the lease of a run, but under a name of its own. So it cannot hide or replace a run's lease, and
-nothing that waits for a command, such as a drain, waits for it.
+nothing that waits for a run's command waits for it.
 
 After a win, the holder does three things in this order, and succeeds only if all of them do:
 
@@ -38,9 +38,19 @@ def lease_name(seat: str, kind: str = "lease") -> str:
     return f"{uses.LEASE_PREFIX}{kind} {hashlib.sha256(seat.encode()).hexdigest()[:_HASH_LENGTH]}"
 
 
+def is_promise(name: str) -> bool:
+    """Return whether a stored lease is that of an election, and not of a holder that is only waiting."""
+    return name.startswith(f"{uses.LEASE_PREFIX}lease ")
+
+
 def read_lease(session: Session, seat: str, deadline: Deadline, kind: str = "lease") -> Leased:
     """Return the lease of the highest term that a quorum knows. Raises the errors of a query."""
-    leases = session.leases.latest(lease_name(seat, kind), deadline=deadline)
+    return read_named_lease(session, lease_name(seat, kind), deadline)
+
+
+def read_named_lease(session: Session, name: str, deadline: Deadline) -> Leased:
+    """Like `read_lease`, for a result of `lease_name`."""
+    leases = session.leases.latest(name, deadline=deadline)
     latest = max(leases, key=lambda lease: (lease.term, lease.left_s))
     return Leased(latest.node, latest.term, latest.left_s, max(lease.older_s for lease in leases))
 

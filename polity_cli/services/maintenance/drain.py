@@ -3,7 +3,8 @@
 A drain has three phases:
 
 1. Mark the node as drained, if the cluster can do without it (`admission.py`).
-2. Move its roles away, and wait until each service is stable elsewhere (`evacuation.py`).
+2. Move its roles away, and wait until each service is stable elsewhere (`evacuation.py`) and the leases of
+   its elections have expired (`election_leases.py`).
 3. If no standby can start a service, undo the drain so that the service can return (`rollback.py`).
 
 A drain writes its mark and then reads the roles, whereas a process acquires its role and then reads the mark.
@@ -11,6 +12,7 @@ At least one of them therefore sees the other. In the same way, the later of two
 """
 
 from collections.abc import Collection
+from functools import partial
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import drained_in
@@ -22,7 +24,9 @@ from polity_cli.hints import Hint
 from polity_cli.roles.run.takeover import DeadRunDetector
 from polity_cli.roles.run.waiting.nesting import enclosing_run
 from polity_cli.services.maintenance.admission import DrainAdmission
-from polity_cli.services.maintenance.evacuation import DrainRequest, Evacuation, check_none_elected
+from polity_cli.services.maintenance.election_leases import ElectionLeases
+from polity_cli.services.maintenance.evacuation import DrainRequest, Evacuation, elected_roles
+from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
 from polity_cli.services.maintenance.node_checks import (
     MUST_STAY_UP,
@@ -60,30 +64,43 @@ class Drain:
         retry_loop.until(self._resolve_node)
         checks = NodeChecks(self.node, self._dead_runs)
         admission = DrainAdmission(self.node, self._reason, checks, force=self._force)
+        elections = None if self._force else ElectionLeases(self.node, retry_loop.deadline)
         try:
-            if not self._force:
-                retry_loop.until(self._check_movable)
+            if elections is not None:
+                retry_loop.until(partial(self._check_movable, elections))
             retry_loop.until(admission.write_drain_mark)
-            self._evacuate(retry_loop, admission, checks)
+            self._evacuate(retry_loop, admission, checks, elections)
         except Pinned as refusal:
             retry_loop.until(admission.withdraw)
             state = NOT_DRAINED if admission.is_withdrawn else MUST_STAY_UP
             raise Pinned(f"{self.node} {state}: {refusal}", hint=refusal.hint) from None
 
-    def _check_movable(self, session: Session) -> None:
+    def _check_movable(self, elections: ElectionLeases, session: Session) -> None:
         """Raise an error, before changing anything, if the node holds a role that a drain cannot move."""
         tenures = read_active(session, operation_deadline())
         check_no_pin_on(session, self.node, tenures)
+        movable = elections.track_held_seats(session, tenures, self.kept)
         if self.node not in drained_in(tenures):
-            check_none_elected(session, self.node, tenures, self.kept)
+            elected = elected_roles(session, self.node, tenures, self.kept)
+            idle = [role for role in elected if role not in movable]
+            refuse_idle_roles(session, self.node, idle, f"{self.node} {NOT_DRAINED}: it")
+        elections.check_time(session, tenures)
 
-    def _evacuate(self, retry_loop: RetryLoop, admission: DrainAdmission, checks: NodeChecks) -> None:
+    def _evacuate(
+        self,
+        retry_loop: RetryLoop,
+        admission: DrainAdmission,
+        checks: NodeChecks,
+        elections: ElectionLeases | None,
+    ) -> None:
         services = MovedServices(self.node)
         services.remember_held_services(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
             retry_loop.until(services.track_earlier_moves)
+        if admission.is_repeated and elections is not None:
+            retry_loop.until(elections.track_earlier_leases)
         request = DrainRequest(self.node, admission.reason, self._force, self.kept)
-        evacuation = Evacuation(request, checks, services, self._dead_runs)
+        evacuation = Evacuation(request, checks, services, self._dead_runs, elections)
 
         def step(session: Session) -> Obstacle | None:
             result = evacuation.step(session)

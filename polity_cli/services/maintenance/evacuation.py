@@ -2,7 +2,8 @@
 
 Jobs and locks are allowed to finish. Services move one at a time. The next one moves when the previous one
 has exited (`departures.py`) and is up elsewhere (`moved_services.py`). Each move is a recall rather than a
-transfer, so that the queue can skip a standby that has just failed.
+transfer, so that the queue can skip a standby that has just failed. Elections with a lease are recalled
+first, so that their leases expire in the meantime.
 
 A `polity elect` that checked for the mark just before it was written can still fill a vacancy. The next drain
 reports that role.
@@ -33,10 +34,11 @@ from polity_cli.roles.run.work_lock import node_with_work, strays
 from polity_cli.services.maintenance.arrival import TargetStartup, reporting_nodes
 from polity_cli.services.maintenance.confirmation import StandbyConfirmation
 from polity_cli.services.maintenance.departures import LeavingCommands, ReleasedRole
+from polity_cli.services.maintenance.election_leases import ElectionLeases
 from polity_cli.services.maintenance.holders import describe_gone_holder
 from polity_cli.services.maintenance.idle_roles import refuse_idle_roles
 from polity_cli.services.maintenance.moved_services import MovedServices
-from polity_cli.services.maintenance.node_checks import NOT_DRAINED, NodeChecks, check_no_pin_on
+from polity_cli.services.maintenance.node_checks import NodeChecks, check_no_pin_on
 from polity_cli.services.maintenance.refusals import enforce
 from polity_cli.services.maintenance.retry_loop import Obstacle, blocked, operation_deadline, tenure_or_raise
 from polity_cli.services.maintenance.wording import HOW_TO_MARK_A_SERVER, LOCK_MAY_FINISH
@@ -88,7 +90,8 @@ class Evacuation:
     """Moves all roles off a node that is marked as drained.
 
     Invariant: a step recalls at most one role, and only when the earlier ones have left and are up elsewhere.
-    `moved` lists those roles. `services.failure` has the details of SERVICE_FAILED.
+    `moved` lists those roles. `services.failure` has the details of SERVICE_FAILED. Without `elections`, an
+    election with a lease is treated like any other elected role.
     """
 
     def __init__(
@@ -97,6 +100,7 @@ class Evacuation:
         checks: NodeChecks,
         services: MovedServices,
         dead_run_detector: DeadRunDetector,
+        elections: ElectionLeases | None = None,
     ) -> None:
         self.moved: list[str] = []
         self.warnings: list[str] = []
@@ -105,6 +109,7 @@ class Evacuation:
         self._checks = checks
         self.services = services
         self._dead_runs = dead_run_detector
+        self._elections = elections
         self._departures = LeavingCommands(request.node, services)
         self._confirmations: dict[str, StandbyConfirmation] = {}
 
@@ -136,6 +141,8 @@ class Evacuation:
         if held:
             return self._move_one(session, held, tenures)
         if obstacle := self._departures.track_lingering_command(session, tenures, self._request.kept):
+            return obstacle
+        if self._elections and (obstacle := self._elections.poll(session, tenures)):
             return obstacle
         if not is_second_pass:
             return self.step(session, is_second_pass=True)
@@ -193,6 +200,8 @@ class Evacuation:
         self, session: Session, held: Mapping[str, Tenure], tenures: Mapping[str, Tenure]
     ) -> Obstacle | EvacuationEnd:
         """Move the first role that can move. If none can, return what each of them is waiting for."""
+        if obstacle := self._recall_election(session, tenures):
+            return obstacle
         view = View(tenures)
         deferred: dict[str, MoveDeferred] = {}
         elected = []
@@ -210,6 +219,17 @@ class Evacuation:
         if not deferred:
             return self._refuse_elected(session, elected)
         return self._describe_wait(deferred)
+
+    def _recall_election(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
+        """Recall one seat of an election with a lease. Return None if the node holds none."""
+        if self._elections is None:
+            return None
+        seats = self._elections.track_held_seats(session, tenures, self._request.kept)
+        if not seats:
+            return None
+        seat = seats[0]
+        self._recall(session, seat, tenures[seat], reasons.drained(self._request.reason))
+        return Obstacle(f"{seat} is moving off {self._node}")
 
     def _describe_wait(self, deferred: Mapping[str, MoveDeferred]) -> Obstacle:
         wording = self.services.wording
@@ -307,13 +327,6 @@ def elected_roles(
         ):
             elected.append(role)
     return elected
-
-
-def check_none_elected(
-    session: Session, node: str, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
-) -> None:
-    """Raise StillWorking if a node that is not yet drained holds roles that a drain would not move."""
-    refuse_idle_roles(session, node, elected_roles(session, node, tenures, kept), f"{node} {NOT_DRAINED}: it")
 
 
 def _why_waiting(objection: Objection) -> str:

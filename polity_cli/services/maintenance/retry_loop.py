@@ -61,7 +61,7 @@ class RetryLoop:
         retry: bool = False,
     ) -> None:
         self._open_session = open_session
-        self._deadline = deadline
+        self.deadline = deadline
         self._stop = stop
         self._report = report
         self._has_begun = False
@@ -82,7 +82,7 @@ class RetryLoop:
                 return
             if failure and self._stop.is_set() and self._reported:
                 obstacle = Obstacle(self._reported)  # an interrupted query only looks like a lost quorum
-            if not (self._stop.is_set() or self._deadline.left_s()):
+            if not (self._stop.is_set() or self.deadline.left_s()):
                 self._give_up(obstacle, failure)
             if obstacle.text != self._reported:
                 self._report(obstacle.text)
@@ -123,7 +123,7 @@ class RetryLoop:
         rest_s = min(attempt_duration_s, _MAX_REST_FACTOR * max(self._delays_s))
         # The jitter keeps two drains that have both backed off from retrying at the same moment.
         delay_s = max(backoff_s(tries, *self._delays_s), rest_s) * uniform(0.5, 1.5)
-        delay_s = min(delay_s, self._deadline.left_s())
+        delay_s = min(delay_s, self.deadline.left_s())
         if follower is None:
             self._stop.wait(delay_s)
         else:

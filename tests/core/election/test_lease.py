@@ -324,9 +324,9 @@ def test_the_commands_treat_it_as_an_elected_role(cluster):
     too_long = n1.polity("elect", "long", "--lease", "2d")
     assert (too_long.returncode, "use a job" in too_long.stderr) == (2, True)
     assert re.search(r"WAITING +LEASE\nlong .* 60 min, \d+ min left", n3.polity("status").stdout)
-    refusal = ask(n1, "drain").data
-    assert "holds elected roles" in refusal["error"]
-    assert "does not wait for a script" in refusal["hint"]
+    refusal = ask(n1, "drain", "--timeout", "10m").data
+    assert refusal["error"].startswith("n1 is not drained: its lease on long runs for another")
+    assert "polity transfer" in refusal["hint"]
     ok(ask(n1, "drain", "--force"))
     ok(ask(n1, "undrain"))
     assert quietly(n2, "long", "1h") == (NO, "")

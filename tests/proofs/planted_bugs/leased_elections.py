@@ -12,6 +12,9 @@ from polity_cli.core.election import attempt, leased_election, leases
 from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.operations import holder_kinds
+from polity_cli.services.maintenance import election_leases
+from polity_cli.services.maintenance.election_leases import ElectionLeases
+from polity_cli.system.clock import Deadline
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.planted_bugs.checks import Finding
 from tests.proofs.planted_bugs.registry import bug
@@ -121,3 +124,34 @@ def a_take_over_replaces_a_holder_during_its_lease(patch):
 @bug(LeasedElections("E21", cron.an_agent_fails_over))
 def an_agent_replaces_a_holder_during_its_lease(patch):
     patch.setattr(attempt, "read_lease", lambda *_: Leased())
+
+
+@bug(LeasedElections("E20", cron.a_holder_without_a_lease_is_drained))
+def a_drain_recalls_any_elected_role(patch):
+    patch.setattr(election_leases, "must_keep_asking", lambda *_: True)
+
+
+@bug(LeasedElections("E22", cron.the_holder_is_drained))
+def a_drain_does_not_wait_for_the_lease(patch):
+    patch.setattr(ElectionLeases, "poll", lambda *_: None)
+
+
+@bug(LeasedElections("E22", cron.the_holder_is_drained))
+def a_drain_reads_the_lease_only_before_its_recall(patch):
+    shipped = ElectionLeases._longest_lease
+
+    @cache
+    def first_reading(self, session):
+        left_s, seat = shipped(self, session)
+        return Deadline(left_s), seat
+
+    def longest_lease(self, session):
+        expiry, seat = first_reading(self, session)
+        return expiry.left_s(), seat
+
+    patch.setattr(ElectionLeases, "_longest_lease", longest_lease)
+
+
+@bug(LeasedElections("E22", cron.the_drain_is_repeated))
+def a_repeated_drain_forgets_a_recalled_seat(patch):
+    patch.setattr(ElectionLeases, "track_earlier_leases", lambda *_: None)

@@ -11,11 +11,13 @@ is wrong, and an operator recalls and transfers the role. The nodes use differen
         its own lease expires between two runs
     E20 a live holder stays if the role is not recorded as an election, or if it is a kept lock
     E21 neither `--take-over` nor an agent replaces a holder whose lease is running
+    E22 a drain of the holder succeeds only after all of its leases, also if an earlier drain was interrupted,
+        and no election succeeds there afterwards
 """
 
 import random
 import tempfile
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from functools import partial
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -25,11 +27,13 @@ import pytest
 from polity_cli.core.client.client import Client
 from polity_cli.core.consensus.operation import Verdict
 from polity_cli.core.election.attempt import TakeOverAttempt
-from polity_cli.errors import BadInput, NoQuorum, OutcomeUnknown, RoleTaken
+from polity_cli.errors import BadInput, ElectionAborted, NoQuorum, OutcomeUnknown, RoleTaken, StillWorking
+from polity_cli.services.maintenance.drain import Drain
+from polity_cli.services.maintenance.retry_loop import RetryLoop
 from polity_cli.system.clock import Deadline
 from tests.proofs.checkers.operation import Violation
 from tests.proofs.simulation.runs.process import current
-from tests.proofs.simulation.take_over import CANDIDATES, ProcessPort, TakeOverRace
+from tests.proofs.simulation.take_over import CANDIDATES, ProcessPort, ProcessStop, TakeOverRace
 from tests.proofs.simulator.cluster import unreliable
 from tests.proofs.simulator.elections import keep_time_of_day, lease_role
 from tests.proofs.simulator.only_if import SimulatedOnlyIf
@@ -239,6 +243,76 @@ def an_agent_fails_over(cron):
         raise Violation(f"E21: an agent replaced a holder with a lease of 40 s after {acted_s:.0f} s")
 
 
+def _drain_holder(session, *, interrupted_at=None):
+    """Drain n1. An interrupted drain stops at the first message that contains `interrupted_at`."""
+    stop = ProcessStop()
+
+    def report(text):
+        if interrupted_at and interrupted_at in text:
+            stop.set()
+
+    retry_loop = RetryLoop(partial(nullcontext, session), Deadline(200), stop, report, retry=True)
+    with suppress(ElectionAborted):
+        Drain("n1", "", force=False).run(retry_loop)
+
+
+def the_holder_is_drained(cron, *, is_repeated=False):
+    """n1 renews all the time, and so also while its role is being recalled."""
+    cluster, rng = cron.cluster, cron.rng
+    drained_s = []
+
+    def renew(session):
+        session.leases.renew = _stalling(session.leases.renew, rng)
+        session.tenure_of = _stalling(session.tenure_of, rng)
+        while cluster.now_s < end_s:
+            cron.ask(rng.choice([20, 20, 40]), session)
+            current().sleep(rng.choice([0.5, 2]))
+
+    def succeed(session):
+        while cluster.now_s < end_s:
+            current().sleep(rng.uniform(1, 30))
+            if session.tenure_of(ROLE).holder != "n1":
+                cron.ask(20, session)
+
+    def drain(session):
+        session.recall = _stalling(session.recall, rng)
+        if is_repeated:
+            _drain_holder(session, interrupted_at=rng.choice(["is moving", "its lease"]))
+        _drain_holder(session)
+        drained_s.append(cluster.now_s)
+
+    cron.run_together(("n1", 0, partial(cron.ask, 20)))
+    end_s = cluster.now_s + 90
+    cluster.faults = unreliable(rng.choice([0, 0.1]), 0.1, 0.1)
+    cron.run_together(("n1", 0, renew), ("n2", 0, succeed), ("n5", rng.uniform(0, 20), drain))
+    cluster.faults = ()
+    ran = [cron.minute(NODES) for _ in range(2)]
+    (at_s,) = drained_s
+    for success in cron.successes:
+        if success.node == "n1" and at_s < success.at_s + success.lease_s:
+            raise Violation(
+                f"E22: the drain succeeded at {at_s:.1f} s, before the lease of {success} was over"
+            )
+    if len(ran[-1]) != 1:
+        raise Violation(f"E18: after the drain, the elections succeeded on {ran}")
+
+
+def the_drain_is_repeated(cron):
+    the_holder_is_drained(cron, is_repeated=True)
+
+
+def a_holder_without_a_lease_is_drained(cron):
+    cron.run_together(("n1", 0, lambda session: session.elect(ROLE)))
+
+    def drain(session):
+        with suppress(StillWorking):
+            _drain_holder(session)
+
+    cron.operate(drain)
+    if cron.tenure().holder != "n1":
+        raise Violation("E20: a drain recalled a role that is not recorded as an election")
+
+
 SCENARIOS = {
     anything_happens: range(30),
     the_holder_stops_asking: range(3),
@@ -251,6 +325,9 @@ SCENARIOS = {
     the_holder_needs_no_lease: range(1),
     serf_loses_the_holder: range(1),
     an_agent_fails_over: range(1),
+    the_holder_is_drained: range(10),
+    the_drain_is_repeated: range(6),
+    a_holder_without_a_lease_is_drained: range(1),
 }
 """Each scenario with its seeds."""
 
