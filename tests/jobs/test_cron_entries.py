@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -140,6 +141,10 @@ def test_an_agent_reads_the_crontab_once_a_minute_and_ignores_an_outdated_copy(h
     assert report() == ({"new": "the crontab has no entry for it"}, 1)
 
 
+def test_an_agent_reads_no_crontab_for_a_user_who_has_never_had_a_job_there(calls):
+    assert (failures(), calls) == ({}, [])
+
+
 def test_doctor_reads_the_crontab_and_tries_the_program_once(monkeypatch, calls):
     for role in "abc":
         add(role=role)
@@ -163,7 +168,8 @@ def test_after_a_new_host_name_the_reported_command_repairs_the_job(monkeypatch,
 
 
 def test_an_entry_without_a_definition_is_reported_and_can_be_removed(home):
-    (home / "crontab").write_text("0 3 * * * polity job from-cron poller\n")
+    add()
+    shutil.rmtree(JobFile("poller").folder)
     assert "has no definition" in failures()["poller"]
     assert list(CRONTAB.not_exported()) == ["the job poller, whose entry in your crontab has no definition"]
     assert polity("job", "remove", "poller")["outcome"] == "removed"

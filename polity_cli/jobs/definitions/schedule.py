@@ -2,7 +2,7 @@
 
 from datetime import datetime, timedelta, tzinfo
 from enum import StrEnum
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.errors import BadInput
@@ -39,6 +39,7 @@ class Schedule(NamedTuple):
     line: str
     zone: str
 
+    @override
     def __str__(self) -> str:
         return f"'{self.line}' ({self.zone})" if self.zone else f"'{self.line}'"
 

@@ -119,8 +119,8 @@ def test_a_job_of_another_user_gets_no_variable_of_roots_crontab(host):
         ],
         "env": ["OWN=1"],
     }
-    host.install("/root/.local/state/polity/jobs/db1/other/job.json", json.dumps(stored))
-    variables = f"{SERF_ENV} POLITY_RPC_USER=ops HOME=/root PATH=/root/bin:/bin PASSWORD=s3cret"
+    host.install("/var/root/.local/state/polity/jobs/db1/other/job.json", json.dumps(stored))
+    variables = f"{SERF_ENV} POLITY_RPC_USER=ops HOME=/var/root PATH=/var/root/bin:/bin PASSWORD=s3cret"
     output = host.do(f"env {variables} /opt/polity/bin/polity job from-cron other --report /run/report")
     assert {"OWN=1", f"PATH={SYSTEM_PATH}", "POLITY_ROLE=other", f"HOME={HOME}"} <= set(output.splitlines())
     assert ("s3cret" in output, "SERF_RPC" in output) == (False, False)

@@ -27,7 +27,7 @@ from polity_cli.jobs.schedulers.cron.cron_entries import (
 )
 from polity_cli.jobs.schedulers.cron.job_file import JobFile, text_of
 from polity_cli.jobs.schedulers.cron.recent_crontab import RecentCrontab
-from polity_cli.jobs.schedulers.names import crontab_names, name_of
+from polity_cli.jobs.schedulers.names import crontab_names, crontab_root, name_of
 from polity_cli.jobs.schedulers.scheduler import (
     JobInspection,
     JobPlan,
@@ -192,7 +192,8 @@ class CronScheduler(Scheduler):
 
     @override
     def orphans(self) -> Iterator[OrphanEntry]:
-        if (crontab := self._recent.get()) is None:
+        # The agent of a node that has only timers never reads a crontab.
+        if not os.path.isdir(crontab_root()) or (crontab := self._recent.get()) is None:
             return
         for name, lines in lines_by_name(crontab).items():
             if (file := JobFile(name)).definition() is None:
