@@ -56,7 +56,8 @@ def _carry_out(invocation: Invocation, role: str, *, interrupts: bool, dry_run: 
     if not interrupts:
         check_not_running(scheduler, role)
     if dry_run:
-        return preview(data, plan.files, [plan.effect])
+        stop = ["would stop its command, which is running"] if scheduler.is_running(role) else []
+        return preview(data, plan.files, [*stop, plan.effect])
 
     retirement = ""
     with scheduler.changing([role]):

@@ -33,7 +33,7 @@ class CapturedCommand(SupervisedCommand):
     @override
     def run(self, held: Confirmed) -> Ended:
         save = partial(output.save, self._scheduler, self._job, self._state_dir, slot_name(held.spec.slot))
-        with self._scheduler.showing_run(self._job.role):
+        with self._scheduler.showing_run(self._job.role, partial(self.fail, "the job was removed")):
             try:  # either this sees a removal that is under way, or the removal sees this run
                 self._scheduler.check_still_added(self._job)
             except Unfit as error:

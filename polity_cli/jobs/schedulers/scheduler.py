@@ -172,8 +172,8 @@ class Scheduler(ABC):
         """Raise Unfit if the job was removed while this process, its runner, was waiting."""
 
     @abstractmethod
-    def showing_run(self, role: str) -> AbstractContextManager[None]:
-        """Return a block in which `is_running` finds this process, which runs the job's command."""
+    def showing_run(self, role: str, stop: Callable[[], object]) -> AbstractContextManager[None]:
+        """Return a block in which `is_running` finds this process, and `remove` may have it call `stop`."""
 
     @abstractmethod
     def make_output_folder(self, role: str) -> bool:

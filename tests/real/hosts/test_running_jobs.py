@@ -99,7 +99,9 @@ def test_a_job_in_a_crontab_is_not_removed_either_and_the_hint_stops_it(site_of)
     start_serf(host)
     host.do("systemctl start cron")
     host.do(as_ops(f"{SERF_ENV} polity agent --install; polity found --expect 1 --wait"))
-    host.do(as_ops("polity job add slow --at @yearly --shell 'touch begun; sleep 999'"))
+    host.do(
+        as_ops("polity job add slow --at @yearly --kill-grace 2 --shell 'trap \"\" TERM; >begun; sleep 999'")
+    )
     host.do(as_ops("setsid -f polity job run slow >/dev/null 2>&1"))
     wait_for_file(host, f"{HOME}/begun")
 

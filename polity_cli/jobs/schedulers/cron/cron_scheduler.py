@@ -57,6 +57,8 @@ from polity_cli.system.unit_files import FileChanges, apply, read
 
 _STOP_S = 30.0
 """How long a removal waits for a command that it has interrupted: three times the default kill grace."""
+_TERM_S = 1.0
+"""A command that exits within this time is recorded as stopped by a signal, and not as unhealthy."""
 _STOP_POLL_S = 0.1
 
 
@@ -263,8 +265,8 @@ class CronScheduler(Scheduler):
             raise Unfit(f"{job.role} was removed from this node, so its waiting run was not started")
 
     @override
-    def showing_run(self, role: str) -> AbstractContextManager[None]:
-        return runner_socket.showing_run(role)
+    def showing_run(self, role: str, stop: Callable[[], object]) -> AbstractContextManager[None]:
+        return runner_socket.showing_run(role, stop)
 
     @override
     def make_output_folder(self, role: str) -> bool:
@@ -319,12 +321,14 @@ def _interrupt(role: str) -> None:
     if (runner := runner_socket.runner_of(role)) is None:
         return
     processes.signal_all([runner], signal.SIGTERM)
-    deadline = Deadline(_STOP_S)
+    deadline, term_deadline = Deadline(_STOP_S), Deadline(_TERM_S)
     while runner_socket.runner_of(role) == runner:
+        if not term_deadline.left_s():
+            runner_socket.request_stop(role)
         if not deadline.left_s():
             raise StillWorking(
                 f"{role} will not start again here, but its command has not exited within {_STOP_S:g} s",
-                hint=f"wait, or kill it with `polity recall {shell_word(role)}`. Then repeat this command",
+                hint="wait for it, or stop its processes as root. Then repeat this command",
             )
         sleep(_STOP_POLL_S)
 

@@ -171,7 +171,7 @@ class TimerScheduler(Scheduler):
         """Do nothing, because `remove` stops the units, and with them a runner that is waiting."""
 
     @override
-    def showing_run(self, role: str) -> AbstractContextManager[None]:
+    def showing_run(self, role: str, stop: Callable[[], object]) -> AbstractContextManager[None]:
         return nullcontext()  # the unit's processes show it
 
     @override
