@@ -1,6 +1,6 @@
 """Records and clears what a role is used for (`consensus/uses.py`)."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from polity_cli.core.client import queries
@@ -82,6 +82,12 @@ def read(session: Session, role: str, deadline: Deadline, *, trust_ledger: bool 
     return _use_in(active_records(session, role, deadline), role)
 
 
+def read_all(session: Session, roles: Sequence[str], deadline: Deadline) -> dict[str, RoleUse]:
+    """Ask a quorum once for the recorded uses of several roles. Raises PolityError."""
+    stem = uses.stem_of(roles[0]) if len(roles) == 1 else uses.PREFIX
+    return uses.uses_in(dict.fromkeys(roles, VACANT) | _active_records_with(session, stem, deadline))
+
+
 def is_service(session: Session, role: str, deadline: Deadline) -> bool:
     """Return whether a role is recorded as a service. A voter rarely has to ask. Raises PolityError."""
     if not _may_have_record(session, role, deadline, Kind.SERVICE):
@@ -132,7 +138,10 @@ def _may_have_record(session: Session, role: str, deadline: Deadline, kind: str 
 
 def active_records(session: Session, role: str, deadline: Deadline) -> dict[str, Tenure]:
     """Ask a quorum for the registers that record the current use of a role. Raises PolityError."""
-    stem = uses.stem_of(role)
+    return _active_records_with(session, uses.stem_of(role), deadline)
+
+
+def _active_records_with(session: Session, stem: str, deadline: Deadline) -> dict[str, Tenure]:
     voter_list = session.voter_list(deadline=deadline)
     listed = queries.list_holders(session.voters, voter_list, deadline=deadline, until=f"{stem}~")
     session.records.follow(voter_list)

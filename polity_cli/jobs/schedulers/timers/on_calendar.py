@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
+from functools import cache
 from itertools import pairwise
 from typing import cast
 
@@ -109,12 +110,14 @@ def _times_at_clock_changes(schedule: Schedule, first_year: int) -> Iterator[dat
             yield from firing_times(local.replace(tzinfo=zone), is_fixed=has_fixed_time(fields))
 
 
-def _skipped_or_repeated(zone: tzinfo, first_year: int) -> Iterator[tuple[datetime, datetime]]:
-    """Yield the ranges of local time that the clock skips or repeats. `zoneinfo` does not list them."""
+@cache
+def _skipped_or_repeated(zone: tzinfo, first_year: int) -> list[tuple[datetime, datetime]]:
+    """Return the ranges of local time that the clock skips or repeats. `zoneinfo` does not list them."""
 
     def offset_at(at: int) -> timedelta:
         return datetime.fromtimestamp(at, zone).utcoffset() or timedelta()
 
+    ranges = []
     days = range(_start_of_year(first_year), _start_of_year(first_year + _YEARS), DAY_S)
     for day, next_day in pairwise(days):
         before = offset_at(day)
@@ -122,7 +125,8 @@ def _skipped_or_repeated(zone: tzinfo, first_year: int) -> Iterator[tuple[dateti
         if before != after:
             second = bisect_left(range(day, next_day), True, key=lambda at: offset_at(at) == after)
             change = datetime.fromtimestamp(day + second, UTC).replace(tzinfo=None)
-            yield change + min(before, after), change + max(before, after)
+            ranges.append((change + min(before, after), change + max(before, after)))
+    return ranges
 
 
 def _start_of_year(year: int) -> int:
