@@ -1,26 +1,27 @@
-"""Checks for `polity job add` that a job can run on this node, and does not conflict with the cluster."""
+"""Checks that a job can run on this node, and does not conflict with the cluster."""
 
 import os
 import re
 import shlex
 import shutil
 import subprocess
-from collections.abc import Container
+from collections.abc import Container, Mapping, Sequence
 from datetime import UTC
+from typing import NamedTuple
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.config.settings import Settings
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.consensus.uses import Kind
+from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.operations import holder_kinds, uses
 from polity_cli.core.operations.reports import read_reports
 from polity_cli.core.wire.managed_services import managed_services_by_role
-from polity_cli.core.wire.report import WorkReport
+from polity_cli.core.wire.report import NodeReport, WorkReport
 from polity_cli.errors import BadInput, NotStarted, PolityError
 from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.running import program
+from polity_cli.jobs.running import mail, program
 from polity_cli.jobs.schedulers.choice import stored_job
 from polity_cli.jobs.schedulers.scheduler import Scheduler, Warn
 from polity_cli.roles.run.slots.cron import current_datetime, slot_at
@@ -54,13 +55,19 @@ def check_command(scheduler: Scheduler, job: JobDefinition, warn: Warn) -> None:
         warn(f"{error}. You can ignore this if it is on a disk that {job.with_service} mounts")
     if shell_program and job_program and not os.path.samefile(shell_program, job_program):
         warn(f"the job runs {job_program}, while your shell runs {shell_program}")
+    if error_text := _syntax_error(job):
+        warn(f"the command seems to have a shell syntax error, so check its quotes: {error_text}")
+
+
+def check_crontab_habits(job: JobDefinition, warn: Warn) -> None:
+    """Warn about what works in a crontab, but not in the arguments of `polity job add`."""
     if any("\\%" in word for word in job.argv):
         warn(
             "the command contains \\%, which is only needed in a crontab. A job keeps the backslash, so "
             "write % alone"
         )
-    if error_text := _syntax_error(job):
-        warn(f"the command seems to have a shell syntax error, so check its quotes: {error_text}")
+    if job.variables.get("MAILTO") and job.mail_to is None:
+        warn("--env MAILTO only sets a variable. To mail the job's output, use --mail-to")
 
 
 def _syntax_error(job: JobDefinition) -> str:
@@ -85,18 +92,18 @@ def _syntax_error(job: JobDefinition) -> str:
 
 def pipeline_error(job: JobDefinition) -> BadInput | None:
     """Return an error if the job's script has a pipeline, and does not say which of its failures count."""
-    if (
-        job.script is None
-        or "pipefail" in job.script
-        or "SHELL" in job.env_names
-        or not _has_pipe(job.script)
-    ):
+    if job.script is None or "SHELL" in job.env_names or not hides_failures(job.script):
         return None
     return BadInput(
         f"{job.role} has a pipeline, so a run would count as done even if its first command fails",
         hint="add `--env SHELL=/bin/bash`, and start the command with `set -o pipefail;`. If only the last "
         "command matters, add `--env SHELL=/bin/sh`",
     )
+
+
+def hides_failures(script: str) -> bool:
+    """Return whether a script has a pipeline whose status is only that of its last command."""
+    return "pipefail" not in script and _has_pipe(script)
 
 
 def _has_pipe(script: str) -> bool:
@@ -121,6 +128,16 @@ def _not_found_hint(name: str, shell_program: str | None) -> str:
     return ""
 
 
+def check_mail(job: JobDefinition, warn: Warn) -> None:
+    """Warn if --mail-to has no effect. A run is silent about that."""
+    if job.mail_to and job.is_private:
+        warn("--private-output is never mailed, so --mail-to has no effect")
+    elif job.mail_to and mail.sendmail_path() is None:
+        old = stored_job(job.role)
+        if old is None or old.mail_to != job.mail_to:
+            warn("sendmail is not installed, so this node mails no output. `polity job logs` shows it")
+
+
 def check_node(job: JobDefinition, settings: Settings, managed: Container[str], warn: Warn) -> None:
     """Raise BadInput if this machine cannot have the job. `managed` are the roles of its services."""
     if job.role in managed:
@@ -136,15 +153,32 @@ def check_node(job: JobDefinition, settings: Settings, managed: Container[str], 
             warn(warning)
 
 
+class RoleFacts(NamedTuple):
+    """What the cluster knows about some roles: their uses by role, and the reports by node."""
+
+    uses: Mapping[str, RoleUse]
+    reports: Mapping[str, NodeReport]
+
+    @staticmethod
+    def read(session: Session, roles: Sequence[str], deadline: Deadline) -> RoleFacts:
+        return RoleFacts(uses.read_all(session, roles, deadline), read_reports(session, roles=roles))
+
+
 def check_cluster(
-    session: Session, job: JobDefinition, managed: Container[str], warn: Warn, deadline: Deadline
+    session: Session,
+    job: JobDefinition,
+    managed: Container[str],
+    facts: RoleFacts,
+    warn: Warn,
+    deadline: Deadline,
 ) -> dict[str, WorkReport]:
     """Check the job's role with the cluster, and return what other nodes report of it. Raises PolityError."""
     role = job.role
     tenure = session.tenure_of(role, deadline=deadline)
-    if _is_recorded_as_service(session, role, deadline):
+    kind = facts.uses[role].kind if role in facts.uses else None
+    if kind is Kind.SERVICE:
         raise _role_is_service_error(role)
-    _check_no_election(session, role, tenure, deadline)
+    _check_no_election(session, role, tenure, kind, deadline)
     next_time = job.schedule.next(current_datetime(UTC))
     if tenure.has_had(slot_at(int(next_time.timestamp()))):
         warn(
@@ -153,29 +187,33 @@ def check_cluster(
         )
     if tenure.is_paused:
         warn(f"{role} is paused until `polity resume {shell_word(role)}`")
-    reports = read_reports(session, roles=[role])
-    if managed_services_by_role(reports):  # the voters have no record of a service that never had a holder
+    reports = facts.reports
+    if role in managed_services_by_role(reports):  # the voters have no record of one that never had a holder
         raise _role_is_service_error(role)
     if _has_new_with_option(job) and job.with_service not in managed:
         _check_service(session, job, deadline)
     others = {
-        node: report.work[0] for node, report in reports.items() if report.work and node != session.node
+        node: work
+        for node, report in reports.items()
+        for work in report.work
+        if work.role == role and node != session.node
     }
-    if (error := pipeline_error(job)) and not others and stored_job(role) is None:
-        use = uses.read(session, role, deadline)
-        if use is None or use.kind is not Kind.JOB:  # otherwise a node that does not answer may have the job
-            raise error
+    is_known = others or stored_job(role) or kind is Kind.JOB  # a node that does not answer may have the job
+    if not is_known and (error := pipeline_error(job)):
+        raise error
     return others
 
 
-def _check_no_election(session: Session, role: str, tenure: Tenure, deadline: Deadline) -> None:
+def _check_no_election(
+    session: Session, role: str, tenure: Tenure, kind: Kind | None, deadline: Deadline
+) -> None:
     """Raise BadInput if the role belongs to an election, whose holder would never let the job run."""
     quoted = shell_word(role)
     steps = f"`polity forget {quoted}`"
     if holder_kinds.is_held_by_election(session, role, role, tenure, deadline):
         cause = f"{tenure.holder} holds it through an election"
         steps = f"`polity resign {quoted}` on {tenure.holder}, and then {steps}"
-    elif uses.is_election(session, role, deadline):
+    elif kind is Kind.ELECTION:
         cause = "it is recorded as an election"
     else:
         return

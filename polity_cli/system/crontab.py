@@ -113,11 +113,11 @@ def editing(home: str) -> Iterator[None]:
             os.close(lock)
 
 
-def read_crontab() -> str:
-    """Return this user's crontab, or "" if it is certain that there is none. Raises Unfit."""
+def read_crontab(user: str | None = None) -> str:
+    """Return this or another user's crontab, or "" if it is certain that there is none. Raises Unfit."""
     if which("crontab") is None:
         raise CronUnavailable("cron is not installed")
-    done = _run_crontab("-l")
+    done = _run_crontab(["-l"] if user is None else ["-u", user, "-l"])
     if done.returncode == 0:
         return os.fsdecode(done.stdout)
     output = _output_of(done)
@@ -147,7 +147,7 @@ def write_crontab(old: str, new: str) -> None:
     check_rewritable(old)
     if read_crontab() != old:
         raise Unfit("another program has just changed the crontab")
-    done = _run_crontab("-", os.fsencode(new))
+    done = _run_crontab(["-"], os.fsencode(new))
     if done.returncode or read_crontab() == old:  # BusyBox exits with 0 if its directory is read-only
         raise Unfit(f"the crontab cannot be written: {_output_of(done)}")
 
@@ -156,11 +156,11 @@ def _is_comment(line: str) -> bool:
     return line.lstrip().startswith("#")
 
 
-def _run_crontab(argument: str, text: bytes = b"") -> subprocess.CompletedProcess[bytes]:
+def _run_crontab(arguments: Sequence[str], text: bytes = b"") -> subprocess.CompletedProcess[bytes]:
     try:
         # In its own session, Ctrl-C cannot make it install half of the text.
         return subprocess.run(
-            ["crontab", argument],
+            ["crontab", *arguments],
             input=text,
             capture_output=True,
             env={**os.environ, "LC_ALL": "C", "CRONTAB_NOHEADER": "Y"},
@@ -168,7 +168,7 @@ def _run_crontab(argument: str, text: bytes = b"") -> subprocess.CompletedProces
             start_new_session=True,
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Unfit(f"`crontab {argument}` failed: {error}") from None
+        raise Unfit(f"`crontab {' '.join(arguments)}` failed: {error}") from None
 
 
 def _output_of(done: subprocess.CompletedProcess[bytes]) -> str:

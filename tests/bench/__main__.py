@@ -42,6 +42,7 @@ from tests.bench.hold import measure_holds, measure_waiting_tasks
 from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
 from tests.bench.idle_agent import measure_idle_agents
+from tests.bench.job_apply import measure_job_apply
 from tests.bench.job_start import measure_job_start
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
@@ -87,6 +88,7 @@ _BENCHMARKS = {
     "load": "throughput with 1 to 64 clients, compared with etcd",
     "links": "slow networks, busy agents and partitions (needs root)",
     "jobs": "many cron jobs that start in the same second",
+    "job-apply": "`polity job apply` with 100 jobs, compared with one `polity job add` (needs root)",
     "job-start": "the CPU time of a job's winner and loser, compared with the latest release",
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
@@ -160,6 +162,8 @@ def main() -> None:
         with three_voters() as (node, _):
             measure_elect_start(report, 25 if options.quick else 100, node)
             measure_commands(report, 25 if options.quick else 100, node)
+    elif options.what == "job-apply":
+        measure_job_apply(report, 1 if options.quick else 7)
     elif options.what == "job-start":
         with linked_voters() as cluster:
             measure_job_start(report, 8 if options.quick else 40, *cluster.nodes[:2])

@@ -152,7 +152,7 @@ def test_doctor_reads_the_crontab_and_tries_the_program_once(monkeypatch, calls)
     monkeypatch.setattr(cron_scheduler, "why_broken", lambda program, _: tried.append(program) or "")
     calls.clear()
     assert len(list(doctor.check_jobs())) == 3
-    assert (calls, len(tried)) == (["-l"], 1)
+    assert (calls, len(tried)) == ([["-l"]], 1)
 
 
 @pytest.mark.parametrize("has_new_job", [False, True])

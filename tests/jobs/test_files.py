@@ -235,7 +235,9 @@ def test_add_warns_about_a_suspicious_script_and_never_runs_it(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     warnings: list[str] = []
-    admission.check_command(TIMERS, JOB._replace(argv=("/bin/sh", "-c", script)), warnings.append)
+    job = JOB._replace(argv=("/bin/sh", "-c", script))
+    admission.check_command(TIMERS, job, warnings.append)
+    admission.check_crontab_habits(job, warnings.append)
     assert [said in warning for warning in warnings] == ([True] if said else [])
     assert not (tmp_path / "ran").exists()
 

@@ -6,13 +6,7 @@ from typing import Any
 
 import click
 
-from polity_cli.cli.common.adding import (
-    describe_differences,
-    dry_run_option,
-    preview,
-    refuse_unless_dry_run,
-    replace_option,
-)
+from polity_cli.cli.common.adding import describe_differences, dry_run_option, preview, replace_option
 from polity_cli.cli.common.answer import Answer
 from polity_cli.cli.common.invocation import Invocation, open_invocation
 from polity_cli.cli.common.options import (
@@ -23,24 +17,19 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.jobs import redirection
+from polity_cli.cli.jobs.adding import JobChecker, plan_changes
 from polity_cli.cli.jobs.job import EXAMPLE
 from polity_cli.cli.jobs.options import JobCommand, definition_of
 from polity_cli.cli.jobs.redefinition import check_nothing_omitted
-from polity_cli.core.config.settings import environment_warnings
 from polity_cli.core.wire.report import WorkReport
-from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError
+from polity_cli.errors import PolityError
 from polity_cli.jobs import admission
-from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition
-from polity_cli.jobs.effects import describe_job_on_other_nodes, mismatch_error, rescheduling
+from polity_cli.jobs.effects import describe_job_on_other_nodes
 from polity_cli.jobs.schedulers import choice
-from polity_cli.jobs.schedulers.choice import stored_job
 from polity_cli.jobs.schedulers.scheduler import JobPlan, Scheduler
-from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
 from polity_cli.roles.run.slots.cron import current_datetime
 from polity_cli.roles.run.spec import QUERY_TIMEOUT_S
-from polity_cli.services.redefinition import differences
-from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.clock import utc
 from polity_cli.system.shell import shell_line
 
@@ -109,15 +98,9 @@ def add(
 
 def _carry_out(invocation: Invocation, scheduler: Scheduler, job: JobDefinition, *, dry_run: bool) -> Answer:
     """Check the job and add it. Raises PolityError."""
-    on_calendar(job.schedule, current_datetime(UTC))  # this also rejects syntax that cron does not support
-    admission.check_command(scheduler, job, _warn)
-    for warning in environment_warnings(invocation.settings, "the job"):
-        _warn(warning)
-    choice.check_may_add(scheduler, job.role, invocation.settings, _warn, dry_run=dry_run)
-    scheduler.check_addable(job, _warn)
-    managed = {service.definition().role for service in ManagedService.all()}
-    admission.check_node(job, invocation.settings, managed, _warn)
-    others = _ask_cluster(invocation, job, managed)
+    admission.check_crontab_habits(job, _warn)
+    others = JobChecker(invocation, scheduler, [job.role], dry_run=dry_run).check(job, _warn)
+    invocation.close()
     with nullcontext() if dry_run else scheduler.changing([job.role]):
         return _add(invocation, scheduler, job, others, dry_run=dry_run)
 
@@ -131,14 +114,11 @@ def _add(
     dry_run: bool,
 ) -> Answer:
     now = current_datetime(UTC)
-    old = stored_job(job.role)
-    if old is None and others:  # a change goes node by node, so only a new node has to match
-        refuse_unless_dry_run(mismatch_error(job, others, now), _warn, dry_run=dry_run)
+    (change,) = plan_changes(scheduler, [job], now)
+    old, plan, times = change
+    changed = change.differences
     if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
-    times = rescheduling(old, job.schedule, now)
-    changed = [] if old is None else differences(stored_options(old), stored_options(job))
-    (plan,) = scheduler.plan([job._replace(since=times.since)])
     if not dry_run:
         scheduler.install([plan])
     data = _job_data(job, now, plan) | {"change": times.effect, "differences": changed}
@@ -157,30 +137,9 @@ def _add(
         heading = f"would {plan.action} with this definition:"
         _warn_if_redirected(invocation, job, heading)
         return preview(data, plan.files, [heading, *lines])
-    outcome = "added" if old is None else "changed"
-    if not plan.has_changes:
-        outcome = "unchanged"
-    heading = f"{job.role} is {outcome} on this node, as:"
+    heading = f"{job.role} is {change.outcome} on this node, as:"
     _warn_if_redirected(invocation, job, heading)
-    return Answer({"outcome": outcome, **data}, "\n".join([heading, *lines]))
-
-
-def _ask_cluster(
-    invocation: Invocation, job: JobDefinition, managed: set[str]
-) -> dict[str, WorkReport] | None:
-    """Return the other nodes' reports of the job, or None if the cluster is unavailable.
-
-    That is only a warning, because machines may be set up before their cluster works.
-    """
-    others = None
-    try:
-        others = admission.check_cluster(invocation.connect(), job, managed, _warn, invocation.deadline)
-    except (NoQuorum, NotFounded, SerfError) as error:
-        _warn(f"the job cannot run yet: {error}. See `polity doctor`")
-    invocation.close()
-    if invocation.interruption.signal:
-        raise NoQuorum("nothing was changed")
-    return others
+    return Answer({"outcome": change.outcome, **data}, "\n".join([heading, *lines]))
 
 
 def _next_times(job: JobDefinition, now: datetime) -> list[str]:

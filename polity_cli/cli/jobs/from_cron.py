@@ -11,7 +11,6 @@ from polity_cli.errors import Unfit
 from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.running import program
-from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.schedulers.choice import CRONTAB, StoredJob
 from polity_cli.jobs.schedulers.cron.checks import why_undefined
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
@@ -47,12 +46,15 @@ def _command_of(job: JobDefinition) -> tuple[str, ...]:
 
 
 def _run_for_mail(runner: JobRunner, job: JobDefinition) -> int:
-    """Run the job so that cron mails polity's own reports, and the job's output only after a failure."""
-    capture = Capture([])
+    """Run the job so that cron mails polity's own reports, and a failure unless polity mails the output."""
+    if job.mail_to == "":
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+    capture = runner.new_capture([])
     os.dup2(capture.input, 1)
     try:
         code = runner.run(capture)
-        if code and capture.last_output is not None:
+        runner.mail_output(code)
+        if code and not job.mails_output and capture.last_output is not None:
             _say_failure(job, code, capture.last_output)
         return code
     finally:

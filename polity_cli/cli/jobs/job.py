@@ -7,6 +7,7 @@ from polity_cli.cli.common.subcommands import LazySubcommands
 EXAMPLE = "polity job add backup --at '0 3 * * *' --retries 2 -- run-backup"
 _FUNCTIONS = {
     "add": ("add", "add"),
+    "apply": ("apply", "apply"),
     "from-cron": ("from_cron", "from_cron"),
     "list": ("listing", "list_command"),
     "logs": ("logs", "logs"),

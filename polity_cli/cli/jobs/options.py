@@ -15,6 +15,7 @@ from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.core.operations.drains import check_unreserved
 from polity_cli.errors import BadInput
+from polity_cli.jobs.definitions.addresses import addresses_in
 from polity_cli.jobs.definitions.definition import RUN_OPTIONS, JobDefinition, shell_command
 from polity_cli.jobs.definitions.environment import assignments_in, check_assignment, with_stored_values
 from polity_cli.jobs.definitions.schedule import Schedule
@@ -103,6 +104,11 @@ class JobCommand(RunCommand):
                 help="Let `polity job logs` show the output on all nodes even if Serf has no RPC token. "
                 "Every local user of every node can then read it.",
             ),
+            click.Option(
+                ["--mail-to"],
+                metavar="ADDRESS",
+                help="Mail any output to these comma-separated addresses. '' mails nobody.",
+            ),
             *map(_param_of_run, RUN_OPTIONS),
             click.Option(
                 ["--env-file"],
@@ -150,6 +156,7 @@ def definition_of(context: click.Context, location: Location) -> JobDefinition:
         with_service=_service_of(given["with_service"], role),
         catches_up=given["catch_up"],
         shares_output=given["shared_output"],
+        mail_to=None if given["mail_to"] is None else ",".join(addresses_in(given["mail_to"])),
     )
     if job.is_private and job.shares_output:
         raise BadInput(

@@ -15,6 +15,7 @@ from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import ElectionAborted
 from polity_cli.jobs.removal import check_not_running
 from polity_cli.jobs.schedulers.choice import check_not_of_other_user, find_removable
+from polity_cli.jobs.schedulers.scheduler import Scheduler
 
 
 @click.command(
@@ -59,16 +60,22 @@ def _carry_out(invocation: Invocation, role: str, *, interrupts: bool, dry_run: 
         stop = ["would stop its command, which is running"] if scheduler.is_running(role) else []
         return preview(data, plan.files, [*stop, plan.effect])
 
-    retirement = ""
     with scheduler.changing([role]):
-        if job := scheduler.remove(role):
-            data["retired"], retirement = retire(invocation, job.role, job.options)
-            if invocation.interruption.signal:
-                raise ElectionAborted(
-                    f"interrupted; {role} is removed from this node, but its role may not be retired",
-                    may_take_effect=True,
-                    hint="run the same command again",
-                )
-        scheduler.finish_removal(role)
+        data["retired"], retirement = remove_and_retire(invocation, scheduler, role)
     sentences = [sentence for sentence in (plan.result, retirement, plan.remains) if sentence]
     return Answer({"outcome": "removed", **data}, " ".join(sentences))
+
+
+def remove_and_retire(invocation: Invocation, scheduler: Scheduler, role: str) -> tuple[bool, str]:
+    """Remove a job while holding `Scheduler.changing`, and return the result of `retire`."""
+    retirement = False, ""
+    if job := scheduler.remove(role):
+        retirement = retire(invocation, job.role, job.options)
+        if invocation.interruption.signal:
+            raise ElectionAborted(
+                f"interrupted; {role} is removed from this node, but its role may not be retired",
+                may_take_effect=True,
+                hint="run the same command again",
+            )
+    scheduler.finish_removal(role)
+    return retirement

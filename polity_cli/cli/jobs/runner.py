@@ -1,7 +1,8 @@
 """Runs a job for its unit or cron entry. This is a `polity run` for one slot, with its output captured."""
 
 import os
-from collections.abc import Callable
+import syslog
+from collections.abc import Callable, Iterable
 from functools import partial
 from importlib import import_module
 
@@ -12,7 +13,7 @@ from polity_cli.cli.runs import report as run_report
 from polity_cli.errors import PolityError, SlotTaken
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.environment import account_of
-from polity_cli.jobs.running import program
+from polity_cli.jobs.running import mail, program
 from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.running.command import CapturedCommand
 from polity_cli.jobs.running.manual_run import as_manual_run
@@ -35,6 +36,7 @@ class JobRunner:
         self._stored = stored
         self._command_of = command_of
         self._report = report
+        self._transcript = mail.Transcript() if stored.job.mails_output and report is None else None
         self._command_class = CapturedCommand
         if (
             stored.job.with_service
@@ -48,14 +50,31 @@ class JobRunner:
     def is_due(self) -> bool:
         return self._report is not None or not self._stored.job.is_newer_than(slot_name(self.spec.slot))
 
+    def new_capture(self, destinations: Iterable[int]) -> Capture:
+        return Capture(destinations, self._transcript.put if self._transcript else None)
+
+    def mail_output(self, exit_code: int) -> None:
+        """Mail the output of this node's attempts, if there is any. A failure is only reported."""
+        job = self._stored.job
+        try:
+            if self._transcript and (output := self._transcript.text()):
+                mail.send(job, output, exit_code)
+        except PolityError as error:
+            text = f"polity: cannot mail the output of {job.role} to {job.mail_to}: {error}"
+            terminal.say(text)
+            if not self._stored.scheduler.has_journal:  # cron's own mail is likely to fail too
+                syslog.syslog(syslog.LOG_CRON | syslog.LOG_ERR, terminal.printable(text))
+
     def run_and_forward(self, *other_destinations: int) -> int:
         """Run the job, pass all output on to stdout and these descriptors, and return the exit code."""
         stdout = os.dup(1)
-        capture = Capture([stdout, *other_destinations])
+        capture = self.new_capture([stdout, *other_destinations])
         for fd in (1, 2):
             os.dup2(capture.input, fd)
         try:
-            return self.run(capture)
+            code = self.run(capture)
+            self.mail_output(code)
+            return code
         except PolityError as error:
             terminal.print_error(error)
             return error.exit_code

@@ -34,7 +34,10 @@ def supervise(args: tuple[str, ...]) -> int:
     job = JobDefinition.of(args[1:] if is_manual else args)
     if job is None:
         raise BadInput("the job cannot start, because its unit was edited", hint="run `polity job add` again")
-    stored = StoredJob(TIMERS, JobUnits.of(job.role).with_values(job))
+    units = JobUnits.of(job.role)
+    if in_unit := units.definition():
+        job = job.with_extra_args(in_unit.extra_args())
+    stored = StoredJob(TIMERS, units.with_values(job))
     runner = JobRunner(stored, _command_of, manual.report_path(job.role) if is_manual else None)
     if is_manual:
         return runner.run_and_forward(*manual.connect_to_terminal(job.role))

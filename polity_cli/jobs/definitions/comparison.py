@@ -17,6 +17,8 @@ It sets them for a new job, but not for a stored job that lacks them, whose envi
 """
 _SCHEDULE_OPTIONS = ("at", "time_zone")
 """`monitoring/status/schedules.py` compares these by their times."""
+_LOCAL_USER = "a local user"
+"""Without MAILTO, one file mails the user who has applied it, whose name may differ between nodes."""
 _DEFAULT_JOB = RunSpec("", CommandSpec(()))
 _DEFAULTS = option_args(
     {
@@ -35,6 +37,8 @@ _DEFAULTS = option_args(
 
 def shared_options(job: JobDefinition) -> dict[str, list[str]]:
     """Return the command, and the values of each stored option that is not at its default, except --env."""
+    if job.mail_to and "@" not in job.mail_to:
+        job = job._replace(mail_to=_LOCAL_USER)
     args = job._replace(user=_user_name(job.stored_user), env=(), env_id=0).args()
     options = defaultdict(list)
     for arg in [*args[: args.index("--")], *job.extra_args()]:
@@ -54,6 +58,8 @@ def stored_options(job: JobDefinition) -> StoredOptions:
     values |= {"--with": job.with_service, "--chdir": job.chdir}
     options = [StoredOption.of(name, value, effect=value) for name, value in values.items() if value]
     options.append(StoredOption.of("--user", job.stored_user, effect=_user_name(job.stored_user)))
+    if job.mail_to is not None:
+        options.append(StoredOption.of("--mail-to", job.mail_to, effect=job.mail_to))
     for arg in option_args({key: value for key, value in job.options.items() if key not in LOCATION}):
         name, _, value = arg.partition("=")
         options.append(StoredOption.of(name, value, effect=None if arg in _DEFAULTS else value))

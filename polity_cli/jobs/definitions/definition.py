@@ -29,6 +29,8 @@ RUN_OPTIONS = (
     "linger",
 )
 """The options that a job shares with `polity run`."""
+PIPEFAIL = "set -o pipefail; "
+"""Starts a script in which a pipeline fails if any of its commands does."""
 _ENV_PREFIX = "--env="
 _OWNER = "root"
 
@@ -64,6 +66,8 @@ class JobDefinition(NamedTuple):
     """The number of the env file, or 0 if there is none. Units up to 0.11.0 contain the values instead."""
     shares_output: bool = False
     """Whether the agent serves the output even if Serf has no RPC token."""
+    mail_to: str | None = None
+    """The addresses that get the output, separated by commas. With "", even a failure is not mailed."""
     identity: str = ""
     """Tells a job in a crontab from an earlier one of the same name. A change keeps it."""
 
@@ -83,6 +87,10 @@ class JobDefinition(NamedTuple):
     def lacks_values(self) -> bool:
         """Whether this process has not read the values of the --env variables."""
         return any("=" not in assignment for assignment in self.env)
+
+    @property
+    def mails_output(self) -> bool:
+        return bool(self.mail_to) and not self.is_private
 
     @property
     def stored_user(self) -> str:
@@ -131,11 +139,13 @@ class JobDefinition(NamedTuple):
 
         Such a version would refuse to start a job that had them in `args`.
         """
-        return ["--shared-output"] if self.shares_output else []
+        args = ["--shared-output"] if self.shares_output else []
+        return args if self.mail_to is None else [*args, f"--mail-to={self.mail_to}"]
 
     def with_extra_args(self, args: Sequence[str]) -> JobDefinition:
         """Undo `extra_args`."""
-        return self._replace(shares_output="shared_output" in options_in(args))
+        given = options_in(args)
+        return self._replace(shares_output="shared_output" in given, mail_to=given.get("mail_to"))
 
     def add_args(self, *, hides_values: bool = False) -> list[str]:
         """Return the `polity` arguments that add this job. On this node they change nothing.
@@ -147,6 +157,8 @@ class JobDefinition(NamedTuple):
             options.append(("--user", self.stored_user))
         options += self._environment_options(self.env_names if hides_values else self.env)
         options += [(_option_named(name), value) for name, value in self.options.items()]
+        if self.mail_to is not None:
+            options.append(("--mail-to", self.mail_to))
         command = list(self.argv)
         if self.script is not None:
             options.append(("--shell", self.script))
@@ -165,7 +177,8 @@ class JobDefinition(NamedTuple):
             args.append("--private-output")
         if self.catches_up:
             args.append("--catch-up")
-        args += self.extra_args()
+        if self.shares_output:
+            args.append("--shared-output")
         for option, value in options:
             args += [f"{option}={value}"] if value.startswith("-") else [option, value]
         return [*args, "--", *command] if command else args

@@ -39,9 +39,13 @@ type Save = Callable[[bytes, int], object]
 
 
 class Capture:
-    """Forwards everything that is written to the file descriptor `input` to the `destinations`."""
+    """Forwards everything that is written to the file descriptor `input` to the `destinations`.
 
-    def __init__(self, destinations: Iterable[int]) -> None:
+    `collect` gets the output of the attempts too, and must not block.
+    """
+
+    def __init__(self, destinations: Iterable[int], collect: Callable[[bytes], object] | None = None) -> None:
+        self._collect = collect
         self._pipe, self.input = os.pipe()
         os.set_blocking(self._pipe, False)
         with suppress(OSError):
@@ -57,7 +61,7 @@ class Capture:
     @contextmanager
     def attempt(self, save: Save) -> Iterator[None]:
         """Save what is written during the block."""
-        tail = self._new_tail()
+        tail = self._new_tail(self._collect)
         ended = Stop()
         saver = start_thread("save output", tail.keep_saved, save, ended)
         self._savers.append(saver)
@@ -77,10 +81,10 @@ class Capture:
         for forwarder in self._forwarders:
             forwarder.flush()
 
-    def _new_tail(self) -> _Tail:
+    def _new_tail(self, collect: Callable[[bytes], object] | None = None) -> _Tail:
         """Drain the pipe into the current tail, and then start and return a new one."""
         self._read()
-        self._tail = _Tail()
+        self._tail = _Tail(collect)
         return self._tail
 
     def _read_all(self) -> None:
@@ -106,7 +110,8 @@ class Capture:
 class _Tail:
     """The end of one attempt's output."""
 
-    def __init__(self) -> None:
+    def __init__(self, collect: Callable[[bytes], object] | None = None) -> None:
+        self._collect = collect
         self._content = b"", 0
         """The tail and the total size, stored as one value so that the saving thread needs no lock."""
 
@@ -115,6 +120,8 @@ class _Tail:
         return self._content[0]
 
     def put(self, data: bytes) -> None:
+        if self._collect:
+            self._collect(data)
         tail, size = self._content
         tail += data[-TAIL_BYTES:]
         self._content = tail[-TAIL_BYTES:], size + len(data)

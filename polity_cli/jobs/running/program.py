@@ -31,9 +31,9 @@ def command_of(job: JobDefinition, inherited: Container[str] = os.environ) -> tu
     prefix: list[str] = []
     if job.has_cron_environment:
         public = system_variables(inherited)
-        prefix = _limits_prefix(_account_running(job))
+        prefix = _limits_prefix(account_running(job.user))
     if job.has_cron_umask:
-        prefix += _umask_prefix(_account_running(job))
+        prefix += _umask_prefix(account_running(job.user))
     argv = job.argv
     # The program may be on a disk that the job's service has not mounted yet. Starting it through env(1)
     # defers the lookup.
@@ -49,8 +49,9 @@ def command_without_inherited_variables(job: JobDefinition) -> tuple[str, ...]:
     return _tool_path("env"), *unset, "--", *command_of(job, kept)
 
 
-def _account_running(job: JobDefinition) -> pwd.struct_passwd:
-    return account_of(str(os.geteuid()) if job.user is None else job.user)
+def account_running(user: str | None) -> pwd.struct_passwd:
+    """Return the account of a job with this --user. Raises BadInput."""
+    return account_of(str(os.geteuid()) if user is None else user)
 
 
 def changes_user(user: str | None) -> bool:

@@ -108,8 +108,11 @@ class Scheduler(ABC):
         """Return the changes that install each job. Raises PolityError."""
 
     @abstractmethod
-    def install(self, plans: Sequence[JobPlan]) -> None:
-        """Carry out the plans, without interrupting a run. Raises Unfit."""
+    def install(self, plans: Sequence[JobPlan], unscheduled: Sequence[str] = ()) -> None:
+        """Carry out the plans, without interrupting a run. Raises Unfit.
+
+        No later than that, stop starting the jobs with the `unscheduled` roles. `remove` does the rest.
+        """
 
     @abstractmethod
     def plan_removal(self, role: str) -> RemovalPlan | None:
@@ -122,6 +125,10 @@ class Scheduler(ABC):
         A note keeps the definition until `finish_removal`, so that a repeated removal can retire the role.
         Raises PolityError.
         """
+
+    @abstractmethod
+    def partly_removed(self) -> list[JobDefinition]:
+        """List the jobs that have such a note."""
 
     @abstractmethod
     def finish_removal(self, role: str) -> None:

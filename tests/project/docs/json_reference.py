@@ -157,6 +157,11 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("paused", "[maintenance]", "the paused roles"),
         Key("pinned", "[maintenance]", "the pinned services"),
     ),
+    "applied job": (
+        Key("role", "text"),
+        Key("outcome", "added|changed|unchanged|removed|not_in_file", "the result"),
+        Key("details", "[text]", "what changes"),
+    ),
     "listed job": (
         Key("role", "text"),
         Key("schedule", "text"),
@@ -739,6 +744,12 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("files", "[text]", "the files that change"),
         Key("has_changes", "yes/no", "whether the command writes a file, or enables or starts the timer"),
         Key("crontab", "text?", "the job's entry in your crontab, unless a systemd timer starts it"),
+    ),
+    "job apply": (
+        Key("outcome", "applied|dry_run|refused", "`refused`: see `errors`"),
+        Key("changed", "yes/no", "whether any job changes"),
+        Key("jobs", "[applied job]", "each job"),
+        Key("errors", "[text]", "the file's errors"),
     ),
     "job list": (
         Key("jobs", "[listed job]", "one entry for each distinct definition of a job"),

@@ -23,6 +23,14 @@ setsid -f sh -c "echo \$\$ >$name.daemon; exec sleep 999" </dev/null >/dev/null 
 mv $name.new $name.seen
 """
 LINES = ["probe {} 'two words' ~ $STAGE", "cd bin/.. && X=1 probe {} $((1 + 1)) 2>&1 </etc/hostname"]
+APPLIED_VARIABLES = f"""PATH={HOME}/bin:/bin
+A = $HOME ~ 50% \\% # kept\t
+B=' quoted '
+C="'twice'"
+EMPTY=""
+LOGNAME=other
+"""
+APPLIED_LINES = [r"probe {} $(date +\%Y) 'a\\b' 'c\d' '\\\%' $A # why", "probe {} ~ {{1,2}} $0 <<<input"]
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -73,6 +81,30 @@ def test_a_job_differs_from_its_line_under_cron_only_as_the_manual_says(host):
         wait_for(lambda remove=remove: host.run(remove).returncode == 0, 60, "the end of the run")
         assert (has_daemon(host, f"cron{number}"), has_daemon(host, f"job{number}")) == (True, True)
     assert host.run("cat /run/shared/mail").stdout == ""
+
+
+def test_an_applied_file_runs_as_the_same_file_does_under_cron(host):
+    host.do(as_ops("mkdir elsewhere"))
+
+    def table(prefix):
+        entries = [
+            f"# polity: {prefix}{number}\n*\t* * * *  {line.format(f'{prefix}{number}')}\n"
+            for number, line in enumerate(APPLIED_LINES)
+        ]
+        return f"{APPLIED_VARIABLES}{entries[0]}SHELL=/bin/bash\nHOME={HOME}/elsewhere\n{entries[1]}"
+
+    host.install(f"{HOME}/jobs.cron", table("applied"))
+    assert host.do(as_ops("polity job apply jobs.cron 2>&1")) == "applied0: added\napplied1: added\n"
+    before = host.do(as_ops("crontab -l"))
+    append(host, table("plain"))
+    for name in ("{}0", "elsewhere/{}1"):
+        plain, job = seen(host, name.format("plain")), seen(host, name.format("applied"))
+        assert plain - job == set()
+        assert {line for line in job - plain if not line.startswith("POLITY_")} == {"CRON_TZ=UTC"}
+        assert has_daemon(host, name.format("applied"))
+    host.do(as_ops(f"printf %s {shlex.quote(before)} | crontab -"))
+    for role in ("applied0", "applied1"):
+        host.do(as_ops(f"polity job remove --interrupt {role}"))
 
 
 def test_a_background_process_is_still_stopped_but_not_the_daemon_beside_it(host):

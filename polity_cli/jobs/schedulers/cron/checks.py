@@ -56,7 +56,7 @@ def check_new_entry(job: JobDefinition, variables: Mapping[str, str]) -> None:
             hint=f"run `crontab -e` to add the line HOME={own_home()} at the end. To start the job in the "
             f"other directory, add it with {shell_line(['--chdir', home])}",
         )
-    if zone := _other_zone(job, variables):
+    if zone := other_zone(job, variables):
         raise BadInput(
             f"{job.role} was not added, because your crontab sets CRON_TZ to {zone}, which is not this "
             "machine's time zone",
@@ -70,7 +70,8 @@ def _other_home(variables: Mapping[str, str]) -> str:
     return home if home and os.path.realpath(home) != os.path.realpath(own_home()) else ""
 
 
-def _other_zone(job: JobDefinition, variables: Mapping[str, str]) -> str:
+def other_zone(job: JobDefinition, variables: Mapping[str, str]) -> str:
+    """Return the CRON_TZ among these variables if it is not this machine's time zone, or else ""."""
     zone = variables.get("CRON_TZ", "").removeprefix(":")
     return zone if zone and not job.schedule._replace(zone=zone).has_local_zone(current_datetime(UTC)) else ""
 
@@ -84,7 +85,7 @@ def entry_problems(crontab: CrontabText, lines: Sequence[int], job: JobDefinitio
         move_up = "run `crontab -e` to move the entry above that line"
         if not _has_times_of(schedule_in(crontab.lines[number]), job.schedule.line):
             yield f"its entry in line {number + 1} of the crontab has another schedule", ADD_AGAIN
-        if is_cronie() and _other_zone(job, variables):
+        if is_cronie() and other_zone(job, variables):
             yield "its entry in the crontab is below a CRON_TZ line with another time zone", move_up
         with suppress(OSError):  # `own_home` ignores another user's directory
             if (home := _other_home(variables)) and os.stat(home).st_uid == os.getuid():

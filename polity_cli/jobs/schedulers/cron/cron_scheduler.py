@@ -7,6 +7,7 @@ import signal
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cache
+from glob import glob
 from pathlib import Path
 from typing import Any, override
 
@@ -27,7 +28,7 @@ from polity_cli.jobs.schedulers.cron.cron_entries import (
 )
 from polity_cli.jobs.schedulers.cron.job_file import JobFile, text_of
 from polity_cli.jobs.schedulers.cron.recent_crontab import RecentCrontab
-from polity_cli.jobs.schedulers.names import crontab_names, crontab_root, name_of
+from polity_cli.jobs.schedulers.names import crontab_folder, crontab_names, crontab_root, name_of
 from polity_cli.jobs.schedulers.scheduler import (
     JobInspection,
     JobPlan,
@@ -132,8 +133,10 @@ class CronScheduler(Scheduler):
         return plans
 
     @override
-    def install(self, plans: Sequence[JobPlan]) -> None:
+    def install(self, plans: Sequence[JobPlan], unscheduled: Sequence[str] = ()) -> None:
         old = new = CrontabText(read_crontab())
+        for role in unscheduled:
+            new = with_entry(new, name_of(role), None)
         for plan in plans:
             new = with_entry(new, name_of(plan.job.role), plan.entry)
         before = {path: read(path) for plan in plans for path in plan.files.written}
@@ -178,6 +181,11 @@ class CronScheduler(Scheduler):
         shutil.rmtree(file.output_folder, ignore_errors=True)
         _interrupt(role)
         return job
+
+    @override
+    def partly_removed(self) -> list[JobDefinition]:
+        files = map(JobFile, glob("*", root_dir=crontab_folder()))
+        return [job for file in files if (job := file.removed_definition())]
 
     @override
     def finish_removal(self, role: str) -> None:

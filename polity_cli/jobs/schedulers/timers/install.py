@@ -3,7 +3,7 @@
 import fcntl
 import os
 import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 from polity_cli.core.config.settings import load
@@ -168,14 +168,19 @@ def _copied_drop_in_path(units: JobUnits) -> str:
     return f"{units.manual}.d/{DROP_IN}"
 
 
+def disable_timers(jobs: Iterable[JobUnits]) -> None:
+    """Start no further run of these jobs, even after a reboot. Raises Unfit."""
+    if timers := [units.timer for units in jobs if os.path.exists(path_of(units.timer))]:
+        systemd.systemctl("disable", "--now", "--no-reload", "--", *timers)
+
+
 def remove(units: JobUnits) -> None:
     """Stop the job on this node, and delete its units and its saved output. Raises Unfit."""
     changes = plan_removal(units)
     names = [units.timer, units.marker, units.service, units.manual]
     if present := [name for name in names if path_of(name) in changes.deleted]:
         systemd.run("systemctl", "stop", "--", *present, timeout_s=None)
-    if units.timer in present:
-        systemd.systemctl("disable", "--no-reload", "--", units.timer)
+    disable_timers([units])
     with suppress(Unfit):  # systemd has already unloaded the units that have not failed
         systemd.systemctl("reset-failed", "--", *names)
     timer_stamp.delete(units)

@@ -84,7 +84,8 @@ class TimerScheduler(Scheduler):
         return plans
 
     @override
-    def install(self, plans: Sequence[JobPlan]) -> None:
+    def install(self, plans: Sequence[JobPlan], unscheduled: Sequence[str] = ()) -> None:
+        install.disable_timers(map(JobUnits.of, unscheduled))
         install.add(plans)
 
     @override
@@ -106,6 +107,10 @@ class TimerScheduler(Scheduler):
         job = units.definition() or units.removed_definition()
         install.remove(units)
         return job
+
+    @override
+    def partly_removed(self) -> list[JobDefinition]:
+        return [job for units in JobUnits.partly_removed() if (job := units.removed_definition())]
 
     @override
     def finish_removal(self, role: str) -> None:
