@@ -87,6 +87,8 @@ JOB_OPTIONS = [
     "--chdir /usr",
     "--with db",
     "--private-output",
+    "--shared-output",
+    "--mail-to team@example.com",
     "--retries 2 --retry-delay 7",
     "--start-within 1h",
     "--max-runtime 1.5",

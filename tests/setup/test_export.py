@@ -111,7 +111,8 @@ def job_lines(draw, number):
     words += [*draw(options(OF_JOBS)), *draw(st.sampled_from(BOUNDS))]
     if any(word.startswith("--retries=") for word in words):
         words += draw(options({"--retry-delay": SECONDS}))
-    words += draw(st.sampled_from([[], ["--private-output"]]))
+    words += draw(st.sampled_from([[], ["--private-output"], ["--shared-output"]]))
+    words += draw(st.sampled_from([[], ["--mail-to="], ["--mail-to=a%b@example.com,ops"]]))
     words += draw(st.sampled_from([[], ["--catch-up"]]))
     words += draw(st.sampled_from([[], ["--cron-environment"], ["--no-cron-environment"]]))
     words += draw(st.sampled_from([[], ["--cron-umask"], ["--no-cron-umask"]]))
