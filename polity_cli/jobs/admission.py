@@ -153,22 +153,22 @@ def check_node(job: JobDefinition, settings: Settings, managed: Container[str], 
             warn(warning)
 
 
-class RoleFacts(NamedTuple):
+class KnownRoles(NamedTuple):
     """What the cluster knows about some roles: their uses by role, and the reports by node."""
 
     uses: Mapping[str, RoleUse]
     reports: Mapping[str, NodeReport]
 
     @staticmethod
-    def read(session: Session, roles: Sequence[str], deadline: Deadline) -> RoleFacts:
-        return RoleFacts(uses.read_all(session, roles, deadline), read_reports(session, roles=roles))
+    def read(session: Session, roles: Sequence[str], deadline: Deadline) -> KnownRoles:
+        return KnownRoles(uses.read_all(session, roles, deadline), read_reports(session, roles=roles))
 
 
 def check_cluster(
     session: Session,
     job: JobDefinition,
     managed: Container[str],
-    facts: RoleFacts,
+    facts: KnownRoles,
     warn: Warn,
     deadline: Deadline,
 ) -> dict[str, WorkReport]:

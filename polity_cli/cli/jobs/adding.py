@@ -51,9 +51,8 @@ class JobChecker:
         admission.check_node(job, settings, self._managed, warn)
         admission.check_mail(job, warn)
         others = self._ask_cluster(job, warn)
-        if (
-            others and stored_job(job.role) is None
-        ):  # a change goes node by node, so only a new node must match
+        # A change goes node by node, so only a new node must match.
+        if others and stored_job(job.role) is None:
             refuse_unless_dry_run(mismatch_error(job, others, now), warn, dry_run=self._dry_run)
         return others
 
@@ -78,8 +77,8 @@ class JobChecker:
         return self._invocation.connect()
 
     @cached_property
-    def _facts(self) -> admission.RoleFacts:
-        return admission.RoleFacts.read(
+    def _facts(self) -> admission.KnownRoles:
+        return admission.KnownRoles.read(
             self._session, self._roles, Deadline(self._invocation.options.timeout)
         )
 

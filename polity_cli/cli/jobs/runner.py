@@ -38,9 +38,8 @@ class JobRunner:
         self._report = report
         self._transcript = mail.Transcript() if stored.job.mails_output and report is None else None
         self._command_class = CapturedCommand
-        if (
-            stored.job.with_service
-        ):  # with a lazy import, `preload` would read all services' code for each job
+        # With a lazy import, `preload` would read all code of the services for each job.
+        if stored.job.with_service:
             self._command_class = import_module("polity_cli.jobs.running.service_command").ServiceCommand
         preload()
         os.environ["CRON_TZ"] = stored.job.schedule.zone
