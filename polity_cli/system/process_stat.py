@@ -3,6 +3,8 @@
 import os
 from collections.abc import Iterator
 
+_PF_EXITING = 0x4
+
 
 def stat_fields(pid: int, *numbers: int) -> list[str]:
     """Return fields of /proc/PID/stat, from the third on, by their numbers in proc(5). Raises OSError.
@@ -34,6 +36,14 @@ def start_tick_of(pid: int) -> int | None:
         return stat_field(pid, 22)
     except OSError:
         return None
+
+
+def is_exiting(pid: int) -> bool:
+    """Return whether a process is known to be a zombie, or to be on the kernel's way to becoming one."""
+    try:
+        return bool(stat_field(pid, 9) & _PF_EXITING)
+    except OSError:
+        return False
 
 
 def ignores_signal(pid: int, number: int) -> bool:

@@ -5,6 +5,7 @@ import os
 from polity_cli.roles.run.process.command import KILL_TAKES_S, first_names, reap
 from polity_cli.system import processes
 from polity_cli.system.clock import boottime_s, sleep
+from polity_cli.system.process_stat import is_exiting
 from polity_cli.system.processes import EXIT_POLL_S
 
 
@@ -27,8 +28,8 @@ class Orphans:
     def note_unrelated(self) -> None:
         """Record the current children as unrelated, and reap them. The watchdog must be alive."""
         children = set(processes.children(os.getpid())) - {self._watchdog}
-        if processes.state_of(self._watchdog) == "Z":
-            return  # it has just died, so the list may include the command
+        if is_exiting(self._watchdog):
+            return  # even before it is a zombie, the command's orphans pass it by and come to this process
         for child in children - self._preexisting:
             reap(child)
         self._unrelated = self._unrelated | children

@@ -5,6 +5,7 @@ import signal
 import subprocess
 
 from polity_cli.roles.run.process.orphans import Orphans
+from polity_cli.system import processes
 from polity_cli.system.processes import is_running
 from tests.support.ledgers import Child
 
@@ -26,6 +27,24 @@ def test_only_orphans_that_appear_after_the_watchdog_was_last_seen_alive_are_kil
 
     with Child(work) as child:
         assert child.receive_rest() == [None, ([], False, True)]
+
+
+def test_an_orphan_that_appears_while_the_watchdog_is_exiting_is_killed(monkeypatch):
+    """The kernel marks the watchdog as exiting, and stops giving it orphans, before it becomes a zombie."""
+
+    def work(pipe):
+        watchdog = subprocess.Popen(["true"])
+        orphans = Orphans(watchdog.pid)
+        os.waitid(os.P_PID, watchdog.pid, os.WEXITED | os.WNOWAIT)
+        of_command = daemon()
+        with monkeypatch.context() as patch:
+            patch.setattr(processes, "state_of", lambda _: "R")
+            orphans.note_unrelated()
+        watchdog.wait()
+        pipe.send((orphans.kill(), is_running(of_command)))
+
+    with Child(work) as child:
+        assert child.receive() == ([], False)
 
 
 def test_an_earlier_child_keeps_its_exit_status_for_the_code_that_started_it():
