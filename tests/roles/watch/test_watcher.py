@@ -111,21 +111,18 @@ def test_after_a_kill_during_a_command_that_command_runs_again(roles, tmp_path: 
 
 
 def test_after_a_kill_pending_changes_are_delivered_before_newer_ones(roles, tmp_path: Path) -> None:
-    log, broken = tmp_path / "log", tmp_path / "broken"
-    broken.touch()
-    text = f"echo $POLITY_TERM >>{tmp_path}/tried; test ! -e {broken} && echo $POLITY_TERM >>{log}"
-    killed = start(tmp_path, text, 3)
+    log, tried = tmp_path / "log", tmp_path / "tried"
+    tried.touch()
+    # This command can outlive its watcher, so it must never succeed.
+    killed = start(tmp_path, f"echo $POLITY_TERM >>{tried}; exit 1", 3)
     try:
-        until(
-            lambda: len((tmp_path / "tried").read_text().split()) > 1 if (tmp_path / "tried").exists() else 0,
-            "tries",
-        )
+        until(lambda: len(tried.read_text().split()) > 1, "a retry")
     finally:
         killed.kill()
         killed.wait()
-    broken.unlink()
     roles.move(backup=4)
-    with watching(roles.ask, tmp_path, WatchSettings(exec=text, every_s=600)) as watcher:
+    plan = WatchSettings(exec=f"echo $POLITY_TERM >>{log}", every_s=600)
+    with watching(roles.ask, tmp_path, plan) as watcher:
         until(lambda: watcher.outbox.delivered("exec") == {"backup": 4}, "both")
     assert log.read_text().split() == ["3", "4"]
 
