@@ -34,15 +34,15 @@ RELEASES = (
     "2fec0b78",
     "f251d994",
     "cd6f5d6d",
+    "411f2f30",
 )
 LATEST = RELEASES[-1]
 """The only release that runs next to the current version. The others only provide stored data."""
-OLDEST_PYTHON = "/usr/bin/python3.11"
-"""The oldest Python of the latest release, which is Debian 12's."""
 V0_1_0 = "3245c83"
 V0_3_0 = "6dbe0d46"
 V0_11_0 = "2fec0b78"
 V0_13_0 = "cd6f5d6d"
+V0_14_0 = "411f2f30"
 WITH_HORIZONS = "290e780"
 """A snapshot before 0.1.0, whose changes of the voter list delete forgotten roles and raise the horizon."""
 
@@ -82,11 +82,6 @@ def exported(commit, folder):
     source.chmod(0o755)
     demand(None if export(commit, source) else f"there is no commit {commit} in this checkout")
     return source
-
-
-def oldest_python():
-    demand(None if Path(OLDEST_PYTHON).exists() else f"there is no {OLDEST_PYTHON}")
-    return OLDEST_PYTHON
 
 
 def replace_package(folder):

@@ -396,7 +396,7 @@ def with_short_variable_hashes(entries: Iterable[str]) -> tuple[str, ...]:
 def options_of(work: WorkReport) -> dict[str, OptionValue]:
     """Undo `described`, as far as that is possible."""
     options = {}
-    for entry in with_short_variable_hashes(work.options):  # COMPAT: 0.13.0 sends longer hashes
+    for entry in work.options:
         name, _, value = entry.partition("=")
         digest, _, text = value.partition(" ")
         options[name] = OptionValue(digest, text)

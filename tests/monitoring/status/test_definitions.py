@@ -143,14 +143,11 @@ def test_zones_differ_only_if_their_times_do(reported):
     assert "in Europe/London" in warnings(berlin, london)[0]
 
 
-def test_only_the_short_hash_of_a_variable_is_compared_with_the_latest_release(reported):
-    def of_release(assignment):
-        options = (*described({"command": ["true"]}), *described({"--env A": [assignment]}))
-        return new._replace(options=options)
-
-    new = reported(f"{BACKUP} --env A=1 true")
-    assert warnings(new, of_release("A=1")) == []
-    assert warnings(new, of_release("A=2"))[0].endswith("--env A variant 1 on db1, but variant 2 on db2")
+def test_a_variable_is_compared_by_its_short_hash(reported):
+    one, same, other = (reported(f"{BACKUP} --env A={value} true") for value in (1, 1, 2))
+    assert len(options_of(one)["--env A"].digest) == 2
+    assert warnings(one, same) == []
+    assert warnings(one, other)[0].endswith("--env A variant 1 on db1, but variant 2 on db2")
 
 
 def test_the_hash_of_an_option_never_changes():

@@ -4,14 +4,13 @@ import json
 import shutil
 import subprocess
 import sys
-import sysconfig
 from contextlib import ExitStack
 
 import pytest
 
 from polity_cli.devcluster import DevCluster, wait_for
 from tests.real.cluster.waiters import waiting
-from tests.support.releases import LATEST, ROOT, exported, install, oldest_python, replace_package
+from tests.support.releases import LATEST, ROOT, exported, install, replace_package
 
 AGENT = 'exec sh "$POLITY_STATE_DIR/../polity" agent'
 
@@ -22,21 +21,18 @@ def earlier(tmp_path_factory):
     return exported(LATEST, tmp_path_factory.mktemp("earlier"))
 
 
-def write_program(folder, source, python):
-    """Write the script `polity`. Another Python borrows our libraries, which work without their C parts."""
-    path = f"{source}:{sysconfig.get_path('purelib')}"
-    cache = "" if python == sys.executable else f"PYTHONPYCACHEPREFIX={folder.parent}/cache"
-    (folder / "polity").write_text(f'{cache} PYTHONPATH={path} exec {python} -P -m polity_cli "$@"\n')
+def write_program(folder, source):
+    (folder / "polity").write_text(f'PYTHONPATH={source} exec {sys.executable} -P -m polity_cli "$@"\n')
 
 
 class Cluster:
-    """Three nodes, each with the version and the Python that its script `polity` names."""
+    """Three nodes, each with the version that its script `polity` names."""
 
     def __init__(self, cluster):
         self.nodes = cluster.nodes
 
     def upgrade(self, node):
-        write_program(node.state_dir.parent, ROOT, sys.executable)
+        write_program(node.state_dir.parent, ROOT)
         node.kill_voter()
         node.voter_log.write_text("")
         node.start_voter()
@@ -60,11 +56,10 @@ class Cluster:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("python", ["oldest", "current"])
-def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, python, tmp_path):
+def test_a_cluster_elects_at_each_step_of_an_upgrade(earlier, tmp_path):
     for name in "n1", "n2", "n3":
         (tmp_path / name).mkdir()
-        write_program(tmp_path / name, earlier, oldest_python() if python == "oldest" else sys.executable)
+        write_program(tmp_path / name, earlier)
     with DevCluster(3, voters="agent", agent_command=("sh", "-c", AGENT), folder=tmp_path) as started:
         cluster = Cluster(started)
         first, second, _ = cluster.nodes

@@ -9,7 +9,7 @@ INSTALLS_S = 300
 WITH_OLD_DEPENDENCIES = (
     "bookworm python3-click python3-h11 python3-msgpack python3-prometheus-client python3-requests"
 )
-"""What `set_up_release` needs of the fixture `debian`. Up to 0.13.0, the package used Debian's Python."""
+"""The parameter of the fixture `debian` for releases up to 0.13.0, whose package used Debian's Python."""
 
 
 def check_out_release(source, commit=LATEST):

@@ -8,27 +8,21 @@ from tests.real.hosts.debian import commands
 from tests.real.hosts.machine import ROOT
 from tests.real.hosts.old_releases import check_out_release
 from tests.real.hosts.package import run
-from tests.support.releases import oldest_python
 
 _PIP_CONFIG = "[global]\nno-index = true\nfind-links = /run/shared/wheels\n"
 _UV_CONFIG = 'offline = true\nno-index = true\nfind-links = ["/run/shared/wheels"]\n'
 
 
-def offer_sources(site, python):
-    """Replace the hosts' polity with the sources /run/shared/old and /run/shared/new, and provide uv.
-
-    `python` is "oldest" or "current". Returns the path of that Python, for installing the old source.
-    """
+def offer_sources(site):
+    """Replace the hosts' polity with the sources /run/shared/old and /run/shared/new, and provide uv."""
     current = os.path.realpath(sys.executable)
-    old_python = oldest_python() if python == "oldest" else current
     check_out_release(site.shared / "old")
     (site.shared / "new").mkdir()
     run("sh", "-c", f"git ls-files -z | xargs -0 cp --parents -t {site.shared / 'new'}")
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     needed = *project["dependencies"], "hatchling", "pip", "setuptools", "wheel"  # pipx needs the last three
     pip = sys.executable, "-m", "pip", "--quiet"
-    for interpreter in {old_python, current}:
-        run(*pip, "--python", interpreter, "download", "--dest", site.shared / "wheels", *needed)
+    run(*pip, "download", "--dest", site.shared / "wheels", *needed)
     run(*pip, "install", "--target", site.shared / "uv", "uv")
     site.shared.chmod(0o777)
     for host in site.hosts:
@@ -36,7 +30,6 @@ def offer_sources(site, python):
         host.install("/etc/uv/uv.toml", _UV_CONFIG)
         host.do("rm -r /usr/local/bin/polity /opt/polity")
         host.do(f"ln -sf {current} /run/shared/uv/bin/uv /usr/local/bin")
-    return old_python
 
 
 def upgrade_step(heading, prompt):

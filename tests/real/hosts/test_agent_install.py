@@ -293,13 +293,13 @@ def test_a_node_that_init_has_set_up_is_left_alone(site_of):
 
 @pytest.mark.release
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize(("tool", "python"), [("pipx", "oldest"), ("pipx", "current"), ("uv", "oldest")])
-def test_the_previous_readmes_cluster_is_upgraded_and_then_survives_a_power_cut(site_of, tool, python):
+@pytest.mark.parametrize("tool", ["pipx", "uv"])
+def test_the_previous_readmes_cluster_is_upgraded_and_then_survives_a_power_cut(site_of, tool):
     """db1 and db2 have cron. db3 has only systemd, and its agent was started by hand."""
     demand(None if shutil.which("pipx") else "pipx is not installed")
     site = site_of(3)
     db1, db2, db3 = site.hosts
-    old_python = offer_sources(site, python)
+    offer_sources(site)
     install = {"pipx": "pipx install", "uv": "uv tool install"}[tool]
     (upgrade,) = [line for line in upgrade_step("With pipx", r"\$ ") if install in line]
     detach = "polity agent --vote --expect 3 --detach"
@@ -307,7 +307,7 @@ def test_the_previous_readmes_cluster_is_upgraded_and_then_survives_a_power_cut(
         add_user(host)
         start_serf(host)
         host.do(
-            as_ops(f"cp -r /run/shared/old source; cd source; {install} --python {old_python} ."),
+            as_ops(f"cp -r /run/shared/old source; cd source; {install} --python python3.15 ."),
             timeout_s=400,
         )
         host.do(as_ops(f"{SERF_ENV}\n{blocks('guides/handlers', 'sh')[0]}"))

@@ -11,7 +11,7 @@ from tests.real.hosts import fake_watchdog
 from tests.real.hosts.debian import commands
 from tests.real.hosts.debian import debian as debian
 from tests.real.hosts.hosts import set_up, wait_for
-from tests.real.hosts.old_releases import INSTALLS_S, WITH_OLD_DEPENDENCIES, set_up_release
+from tests.real.hosts.old_releases import INSTALLS_S, set_up_release
 from tests.real.hosts.package import with_another_python
 from tests.real.hosts.services import install, pid, running, wait_until_standing_by
 from tests.real.hosts.sources import offer_sources, upgrade_step
@@ -30,7 +30,7 @@ WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
 
-@pytest.mark.parametrize("debian", [WITH_OLD_DEPENDENCIES], ids=["bookworm"], indirect=True)
+@pytest.mark.parametrize("debian", ["bookworm"], indirect=True)
 def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian, package, tmp_path):
     set_up_release(debian, LATEST, tmp_path / "old")
     (upgrade,) = commands("docs/operations/upgrading.md", "# Upgrading")
@@ -42,22 +42,21 @@ def test_a_service_a_job_and_a_lock_keep_running_with_the_debian_package(debian,
 def test_a_service_a_job_and_a_lock_keep_running_with_pipx(site_of):
     demand(None if shutil.which("pipx") else "there is no `pipx` here; install Debian's package")
     site = site_of(3)
-    old_python = offer_sources(site, "oldest")
+    offer_sources(site)
     for host in site.hosts:
-        host.do(f"{PIPX}; cd /run/shared/old; pipx install --python {old_python} .", timeout_s=INSTALLS_S)
+        host.do(f"{PIPX}; cd /run/shared/old; pipx install --python python3.15 .", timeout_s=INSTALLS_S)
     set_up(site)
     step = upgrade_step("With pipx", r"\$ ")[0].replace("polity agent --install", "polity upgrade")
     upgrade = f"{PIPX}; cd /run/shared/new; {step} && polity voters --ready --wait"
     check_upgrade(site, upgrade)
 
 
-@pytest.mark.parametrize("python", ["oldest", "current"])
-def test_a_service_a_job_and_a_lock_keep_running_with_pip(site_of, python):
+def test_a_service_a_job_and_a_lock_keep_running_with_pip(site_of):
     site = site_of(3)
-    old_python = offer_sources(site, python)
+    offer_sources(site)
     (first,) = [line for line in commands("docs/operations/install.md", "## Installing") if "venv" in line]
     for host in site.hosts:
-        host.do(f"cd /run/shared/old; {first.replace('python3.15', old_python)}", timeout_s=INSTALLS_S)
+        host.do(f"cd /run/shared/old; {first}", timeout_s=INSTALLS_S)
     set_up(site)
     (step,) = upgrade_step("With pip", "# ")
     check_upgrade(site, f"cd /run/shared/new; {step} && polity voters --ready --wait")
