@@ -6,7 +6,6 @@ import os
 import signal
 import threading
 from collections.abc import Generator, Iterator
-from functools import cache
 from pathlib import Path
 from random import Random
 
@@ -27,6 +26,7 @@ from tests.support.clusters import (  # noqa: F401
     used_clusters,
 )
 from tests.support.privileges import sudo as sudo
+from tests.support.suites import ROOT, SIMULATIONS, derived_marks
 
 # On a starved machine, commands wait at a gate and stretch their limits (`core/operations/gate.py`). So that
 # the load does not choose which code a test runs, the tests and all programs that they start see an idle
@@ -125,9 +125,7 @@ def _without_earlier_locks() -> None:
     run_locks._process_sockets.clear()
 
 
-_WITH_AGENTS = {Path(__file__).with_name("real") / name for name in ("cluster", "netns", "hosts", "samples")}
-_SIMULATIONS = {Path(__file__).with_name("proofs") / name for name in ("model", "planted_bugs", "simulation")}
-"""The quick tests leave these folders out, except for QUICK_SIMULATIONS, unless an argument names them."""
+_SIMULATIONS = {ROOT / folder for folder in SIMULATIONS}
 _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
@@ -148,6 +146,7 @@ _LONGEST = frozenset(
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leaves the long simulations out of the quick tests, unless an argument names their folder."""
     folder = collection_path if collection_path in _SIMULATIONS else collection_path.parent
     if "not slow" not in config.option.markexpr or folder not in _SIMULATIONS:
         return None
@@ -180,25 +179,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         return 1 if item.get_closest_marker("slow") else 2
 
     for item in items:
-        folder = _folder_of(item.path)
-        has_cluster = "used_clusters" in getattr(item, "fixturenames", ())
-        if has_cluster or folder in _WITH_AGENTS:
+        if "used_clusters" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.serf)
-        if item.get_closest_marker("release") or item.get_closest_marker("alone"):
-            item.add_marker(pytest.mark.slow)
-        is_long_simulation = folder in _SIMULATIONS and item.path not in QUICK_SIMULATIONS
-        if not is_long_simulation and not item.get_closest_marker("slow"):
-            item.add_marker(pytest.mark.quick)
+        for name in derived_marks(item.nodeid, {mark.name for mark in item.iter_markers()}):
+            item.add_marker(name)
     if seed := config.option.shuffle:
         # The tests of a file stay together, because they share clusters.
         items.sort(key=lambda item: [Random(seed + node.nodeid).random() for node in item.listchain()])
     items.sort(key=turn)
-
-
-@cache
-def _folder_of(path: Path) -> Path | None:
-    """The folder two levels below `tests` that has this file."""
-    return next((folder for folder in path.parents if folder.parent.parent == Path(__file__).parent), None)
 
 
 def pytest_collection_finish() -> None:

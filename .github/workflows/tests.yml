@@ -33,7 +33,7 @@ jobs:
       - run: env -u CI scripts/test
 
   all:
-    name: All tests of CI, and weekly those of a release
+    name: CI and all slow tests, and weekly those of a release
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300
@@ -55,5 +55,6 @@ jobs:
       # sudo resets PATH, so the scripts would not find this Python.
       - run: sudo /opt/conda-python/bin/python -m venv /polity-ci/.venv
       - run: sudo CI=true /polity-ci/.ci/run
+      - run: sudo CI=true /polity-ci/scripts/release slow
       - if: github.event.schedule == '23 2 * * 0'
         run: sudo /polity-ci/scripts/release seeds alone tests

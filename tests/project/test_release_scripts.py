@@ -17,7 +17,7 @@ RECORDS_CALL = 'echo "ran $0 $*"; [ "$0" != "$FAILS" ]'
 @pytest.fixture
 def run(tmp_path):
     """Run a copy of the scripts, with stand-ins for the programs that they call."""
-    programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "prove", "package")}
+    programs = {f"scripts/{name}": RECORDS_CALL for name in ("check", "test", "slow", "prove", "package")}
     programs |= {".venv/bin/python": RECORDS_CALL, "scripts/setup": "", "id": "echo 0"}
     programs["scripts/idle"] = '"$@"; [ "$0" != "$FAILS" ]'
     programs["scripts/source-id"] = '[ -z "$DIRTY" ] && echo "${SOURCE:-tested}"'
@@ -91,7 +91,7 @@ def test_a_release_repeats_no_test_of_ci_with_the_same_seeds(run):
 @pytest.mark.parametrize("failing", ["scripts/test", "scripts/idle"], ids=["agents", "models"])
 def test_either_half_of_the_alone_step_fails_it_and_both_are_shown(run, failing):
     code, (agents, models), _ = run("release", "alone", FAILS=failing)
-    assert (code, "release and alone" in agents, "tests/proofs/model" in models) == (1, True, True)
+    assert (code, "and alone" in agents, "and computing" in models) == (1, True, True)
 
 
 def test_the_source_id_ignores_only_the_version_and_the_pages(tmp_path):

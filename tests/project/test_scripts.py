@@ -100,7 +100,16 @@ def test_the_long_tests_run_only_after_the_checks_and_quick_tests_have_passed(cl
     calls = (clone / "calls").read_text().splitlines()
     assert len(calls) == steps
     assert [path.read_text() for path in clone.glob("build/ci-passed")] == ([] if code else ["tested\n"])
-    assert all("not quick" in call or "-m alone" in call for call in calls[2:])
+    assert all("-m (ci) and not quick and " in call for call in calls[2:])
+
+
+@pytest.mark.parametrize("group", ["*worksteal*", "*and alone*", "*not alone*"])
+@pytest.mark.parametrize(("status", "code"), [(1, 1), (4, 4), (5, 0)])
+def test_each_group_of_slow_tests_can_fail_but_may_be_empty(clone, group, status, code):
+    stand_in(clone / "scripts/setup", "")
+    stand_in(clone / "scripts/idle", 'exec "$@"')
+    stand_in(clone / "scripts/test", f'case "$*" in $GROUP) exit {status}; esac')
+    assert run(clone, "scripts/slow ci", GROUP=group).returncode == code
 
 
 def test_the_summary_lists_a_failed_test_whose_output_is_binary(clone):
