@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands import answer_of, polity
+from tests.support.commands import answer_of
+from tests.support.commands import polity_in_new_process as polity
 
 ROOT = Path(__file__).parents[2]
 

@@ -15,8 +15,9 @@ from typing import Any
 
 import pytest
 
-from polity_cli.devcluster import DevCluster, DevNode, wait_for
+from polity_cli.devcluster import DevCluster, DevNode, Settings, wait_for
 from polity_cli.system.processes import of_environment, signal_all
+from tests.support.forked_commands import ForkingNode
 
 ClusterFactory = Callable[..., DevCluster]
 _CLUSTERS = pytest.StashKey[list[DevCluster]]()
@@ -44,6 +45,13 @@ def commands_of(node: DevNode) -> list[int]:
     return found
 
 
+class ForkingCluster(DevCluster):
+    def _add(self, settings: Settings) -> DevNode:
+        node = super()._add(settings)
+        node.__class__ = ForkingNode
+        return node
+
+
 @contextmanager
 def started_cluster(size: int, **options: Any) -> Iterator[DevCluster]:
     """A cluster that leaves no command behind.
@@ -51,7 +59,7 @@ def started_cluster(size: int, **options: Any) -> Iterator[DevCluster]:
     The watchdog of a killed run tries for a minute to give its role back, and the next cluster has the same
     addresses.
     """
-    made = DevCluster(size, **options)
+    made = ForkingCluster(size, **options)
     try:
         with made:
             yield made

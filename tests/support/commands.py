@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from tests.support.forked_commands import can_fork, fork_server, is_plain
 from tests.support.shapes import mismatches
 
 NO_AGENT = "127.0.0.1:1"
@@ -20,7 +21,14 @@ def environment(**more: str) -> dict[str, str]:
 
 
 def polity(*words: str | bytes, **env: str) -> subprocess.CompletedProcess[str]:
-    """Run `polity WORDS` as a process of its own."""
+    """Run `polity WORDS` as a process of its own, which is forked if that makes no difference."""
+    args = list(map(os.fsdecode, words))
+    if is_plain(args) and can_fork(environment(**env)):
+        return fork_server().run(args, environment(**env), timeout_s=60)
+    return polity_in_new_process(*words, **env)
+
+
+def polity_in_new_process(*words: str | bytes, **env: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(
         [sys.executable, "-m", "polity_cli", *words],
         env=environment(**env),

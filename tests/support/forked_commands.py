@@ -5,8 +5,9 @@ while voters need the processor too. A server process imports the modules once a
 child has its own session, environment, arguments, output and exit code, and is killed with all processes that
 it started. It starts at the point where a new process has finished its imports.
 
-All tests with `DevNode.polity` or `DevNode.popen` start new processes. So
-must commands whose environment changes the start of Python itself; see `can_fork`.
+`run_on` forks any command. `ForkingNode.polity` and `tests.support.commands.polity` fork only those that
+`is_plain` accepts. `DevNode.popen` always starts a new process. So must commands whose environment changes
+the start of Python itself; see `can_fork`.
 
 The server and its children exit with the process that started it.
 """
@@ -29,12 +30,16 @@ from typing import NoReturn
 
 from polity_cli.cli.group import COMMANDS, cli
 from polity_cli.cli.main import main
+from polity_cli.cli.start import only_reads
 from polity_cli.devcluster import DevNode
 from polity_cli.system.processes import pidfd_open
 
 ROOT = Path(__file__).parents[2]
 _REQUEST_BYTES = 1 << 18
 _INTERPRETER_VARIABLES = ("PYTHON", "LC_", "LANG", "LD_", "TZ")
+_SUPERVISORS = ("agent", "demo", "guard", "job", "run", "service", "watch")
+_SERVERS_ENVIRONMENT = dict(os.environ)
+"""A copy, because the server outlives the test that starts it, which may have changed some variables."""
 
 
 class ForkServer:
@@ -57,7 +62,7 @@ class ForkServer:
                 start_new_session=True,
                 # `python -m` looks in the current folder first. A release has no package `tests` there.
                 cwd=source,
-                env={**os.environ, "PYTHONPATH": str(ROOT)},
+                env={**_SERVERS_ENVIRONMENT, "PYTHONPATH": str(ROOT)},
             )
 
     @property
@@ -102,7 +107,8 @@ class ForkServer:
                         self._kill(pid, control)
                         raise subprocess.TimeoutExpired(words, timeout_s, output[stdout], output[stderr])
             code = int(control.recv(64))
-        return subprocess.CompletedProcess(words, code, output[stdout].decode(), output[stderr].decode())
+        texts = (output[stream].decode(errors="surrogateescape") for stream in (stdout, stderr))
+        return subprocess.CompletedProcess(words, code, *texts)
 
     @staticmethod
     def _kill(pid: int, control: socket.socket) -> None:
@@ -129,19 +135,33 @@ def fork_server() -> ForkServer:
 
 
 def can_fork(env: Mapping[str, str]) -> bool:
-    """Whether Python itself would start in the same way with this environment as with ours."""
+    """Whether Python itself would start in the same way with this environment as the server did."""
 
     def seen(by: Mapping[str, str]) -> dict[str, str]:
         return {name: value for name, value in by.items() if name.startswith(_INTERPRETER_VARIABLES)}
 
-    return seen(env) == seen(os.environ)
+    return seen(env) == seen(_SERVERS_ENVIRONMENT)
+
+
+def is_plain(args: Sequence[str]) -> bool:
+    """Whether a command imports its modules at the start, as the server does, and supervises no process."""
+    return not only_reads(list(args)) and args[0] not in _SUPERVISORS
+
+
+class ForkingNode(DevNode):
+    """A node whose plain commands are forked."""
+
+    def polity(self, *args: str, timeout_s: float = 60) -> subprocess.CompletedProcess[str]:
+        if is_plain(args):
+            return run_on(self, *args, timeout_s=timeout_s)
+        return super().polity(*args, timeout_s=timeout_s)
 
 
 def run_on(node: DevNode, *args: str, timeout_s: float = 90) -> subprocess.CompletedProcess[str]:
     """Runs `polity ARGS` on a node. The process is forked, if that makes no difference."""
-    if type(node) is DevNode and can_fork(node.env):
+    if type(node) in (DevNode, ForkingNode) and can_fork(node.env):
         return fork_server().run(args, node.env, timeout_s=timeout_s)
-    return node.polity(*args, timeout_s=timeout_s)
+    return DevNode.polity(node, *args, timeout_s=timeout_s)
 
 
 # The server process.

@@ -33,6 +33,12 @@ def started(stack, node, *words):
     return run
 
 
+@pytest.fixture
+def shared_nodes(shared_cluster):
+    """For tests that change no node. Each has roles of its own."""
+    return bootstrapped(shared_cluster(3, voters="agent")).nodes
+
+
 def result_of(run, limit_s):
     """The output and the exit code. A run that hangs fails the test with the stacks of its threads."""
     try:
@@ -67,8 +73,8 @@ def test_many_jobs_at_the_same_second_run_once_each_without_a_mail(cluster, tmp_
 
 
 @pytest.mark.slow
-def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_path):
-    n1, n2, _ = bootstrapped(cluster(3, voters="agent")).nodes
+def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(shared_nodes, tmp_path):
+    n1, n2, _ = shared_nodes
     busy = tmp_path / "busy"
     os.mkfifo(busy)
     slots = [minutes_ago(count) for count in (9, 8, 7, 6)]
@@ -99,10 +105,10 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(cluster, tmp_pat
 
 @pytest.mark.parametrize("seconds", [0, pytest.param(8, marks=pytest.mark.slow)])
 @pytest.mark.slow
-def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_it(cluster, seconds):
+def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_it(shared_nodes, seconds):
     """On one node the second run meets the first run's lock, not its slot."""
-    node = bootstrapped(cluster(3, voters="agent")).nodes[0]
-    line = ("repo", *minutes_ago(1), "--conflict-exit-code", "0", "--", "/bin/sh", "-c")
+    node, role = shared_nodes[0], f"repo-{seconds}"
+    line = (role, *minutes_ago(1), "--conflict-exit-code", "0", "--", "/bin/sh", "-c")
     with ExitStack() as stack:
         backup = started(stack, node, *line, f"echo backup; sleep {seconds + 1}")
         assert backup.stdout.readline() == "backup\n"
@@ -110,7 +116,7 @@ def test_of_two_cron_jobs_with_the_same_role_and_minute_the_skipped_one_reports_
         output, said = prune.communicate(timeout=60)
         assert backup.communicate(timeout=60) == ("", "")
     assert (output, prune.returncode) == ("", OK)
-    assert f"of repo was used on {node.name} for another command" in said
+    assert f"of {role} was used on {node.name} for another command" in said
 
 
 @pytest.mark.slow
@@ -155,8 +161,8 @@ def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluste
 
 
 @pytest.mark.slow
-def test_the_node_with_the_lowest_priority_runs_each_job(cluster, tmp_path):
-    nodes = bootstrapped(cluster(3, voters="agent")).nodes
+def test_the_node_with_the_lowest_priority_runs_each_job(shared_nodes, tmp_path):
+    nodes = shared_nodes
     jobs = {"first": (1, 2, 3), "second": (100, 98, 99), "third": (1, 1, 0)}
     for index, node in enumerate(nodes):
         tables = [f"[roles.{role}]\npriority = {numbers[index]}\n" for role, numbers in jobs.items()]
@@ -188,8 +194,7 @@ def test_a_job_stays_on_its_node_although_another_node_asks_first(cluster, wait)
 
 
 @pytest.mark.slow
-def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(cluster, tmp_path):
-    nodes = bootstrapped(cluster(3, voters="agent")).nodes
+def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(shared_nodes, tmp_path):
     guide = (Path(__file__).parents[3] / "docs/guides/jobs.md").read_text()
     (recipe,) = re.findall(r"```sh\nN=300\n(.*?)```", guide, re.DOTALL)
     for name, script in {"date": 'echo "$NOW"', "run-refresh": "echo ran"}.items():
@@ -206,7 +211,7 @@ def test_the_recipe_for_once_every_n_seconds_survives_a_new_n(cluster, tmp_path)
         (60, 3660, "ran\n"),
     ]
     for number, (interval_s, after_s, output) in enumerate(calls):
-        env = nodes[number % 3].env | {
+        env = shared_nodes[number % 3].env | {
             "PATH": path,
             "N": str(interval_s),
             "NOW": str(1_800_000_000 + after_s),
