@@ -129,15 +129,23 @@ _SIMULATIONS = {ROOT / folder for folder in SIMULATIONS}
 _LONGEST = frozenset(
     Path(__file__).parent / name
     for name in (
+        "real/cluster/test_lock_defaults.py",
+        "real/cluster/test_role_states.py",
+        "real/cluster/test_run.py",
+        "real/cluster/test_runbooks.py",
+        "real/cluster/test_stored_state.py",
+        "real/hosts/test_catch_up.py",
+        "real/hosts/test_cron_jobs.py",
         "real/hosts/test_debian.py",
         "real/hosts/test_election_guide.py",
         "real/hosts/test_groups.py",
+        "real/hosts/test_jobs.py",
         "real/hosts/test_one_connection.py",
         "real/hosts/test_rejoining.py",
+        "real/hosts/test_replacement.py",
         "real/hosts/test_service.py",
         "real/hosts/test_stopped_upgrade.py",
         "real/hosts/test_upgrade.py",
-        "real/cluster/test_run.py",
         "real/samples/test_playbook.py",
         "real/samples/test_reboot.py",
     )

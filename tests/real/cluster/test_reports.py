@@ -168,6 +168,7 @@ def test_job_status_uses_the_voters_clocks_and_the_schedules_of_all_nodes(cluste
     assert "the configuration of n1 has an error" in n3.polity("status", "--config", "/dev/null").stdout
 
 
+@pytest.mark.alone
 def test_nodes_without_reports_are_shown_as_unknown_without_a_warning(cluster, tmp_path):
     nodes = cluster(3, voters="agent", serf_config=hooks.SERF_CONFIG)
     n1, n2, n3 = bootstrapped(nodes, "--min-votes", "2").nodes

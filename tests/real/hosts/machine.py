@@ -1,4 +1,4 @@
-"""Hosts in namespaces, each with its own systemd, processes, network, /etc, /opt, /usr/local, /var and /tmp.
+"""Hosts in namespaces, each with its own systemd, processes, network, /etc, /opt, /root, /var, /tmp and more.
 
     with Site(3) as site:
         site["db1"].install("/etc/systemd/system/web.service", "[Service]...")
@@ -72,7 +72,7 @@ mkdir /run/shared
 mount --bind "$shared" /run/shared
 is_blank=""
 if [ -e "$folder/blank" ]; then is_blank=yes; rm "$folder/blank"; fi
-for part in etc opt usr/local usr/sbin usr/share var tmp; do
+for part in etc opt root usr/local usr/sbin usr/share var tmp; do
     new="$folder/$part/new" work="$folder/$part/work"
     mkdir -p "$new" "$work"
     mount -t overlay overlay -o "lowerdir=/$part,upperdir=$new,workdir=$work" "/$part"

@@ -262,7 +262,7 @@ def test_without_cron_a_user_unit_runs_the_agent_after_a_power_cut(site):
 def test_without_cron_root_gets_a_system_unit(site):
     (host,) = site.hosts
     remove_cron(host)
-    host.do("mkdir /var/root; sed -i '/^root:/s,:/root:,:/var/root:,' /etc/passwd")  # /root is the machine's
+    host.do("mkdir /var/root; sed -i '/^root:/s,:/root:,:/var/root:,' /etc/passwd")  # an empty home
 
     def as_root(script):
         return f"export HOME=/var/root; {script}"

@@ -76,7 +76,7 @@ def test_a_job_in_a_crontab_reaches_the_users_serf(host):
 
 @pytest.mark.slow
 def test_an_installation_trusts_the_running_serf_once_and_names_its_user(host):
-    host.do("mkdir /var/root; sed -i '/^root:/s,:/root:,:/var/root:,' /etc/passwd")  # /root is the machine's
+    host.do("mkdir /var/root; sed -i '/^root:/s,:/root:,:/var/root:,' /etc/passwd")  # an empty home
     host.do("systemctl start cron")
     install = f"HOME=/var/root {SERF_ENV} polity agent --install"
     refusal = host.run(f"{SERF_ENV} polity members")

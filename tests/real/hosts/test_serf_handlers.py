@@ -58,7 +58,7 @@ class SerfAsRoot:
 
     def set_up(self, host):
         host.do(as_ops(TOKEN_RECIPE))
-        # The hosts share /root with this machine.
+        # /root has this machine's files.
         host.do(f"mkdir {self.home}; sed -i '/^root:/s,:/root:,:{self.home}:,' /etc/passwd")
         host.do(f"export HOME={self.home}\n{TOKEN_RECIPE}")
 
