@@ -2,7 +2,7 @@
 
 import os
 
-from polity_cli.jobs.schedulers.running import runner_of, showing_run
+from polity_cli.jobs.schedulers.cron.runner_socket import runner_of, showing_run
 
 
 def test_another_users_socket_is_no_runner(monkeypatch):

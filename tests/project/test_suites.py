@@ -63,9 +63,9 @@ def test_each_test_runs_exactly_once_in_ci_or_a_release(tmp_path):
 
 @pytest.mark.parametrize("entry", CI_TESTS)
 def test_an_entry_of_ci_exists(entry):
-    path, _, name = entry.partition("::")
+    path, *names = entry.partition("[")[0].split("::")
     assert (ROOT / path).exists()
-    assert not name or f"def {name.partition('[')[0]}(" in (ROOT / path).read_text()
+    assert not names or f"def {names[-1]}(" in (ROOT / path).read_text()
 
 
 def test_an_entry_selects_no_test_whose_name_only_starts_with_it():
