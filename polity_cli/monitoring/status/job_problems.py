@@ -12,7 +12,7 @@ from polity_cli.core.client.explain import recall_command
 from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.operations.holder_kinds import may_expire
 from polity_cli.core.operations.reports import clear_command
-from polity_cli.core.wire.report import NodeReport, Origin
+from polity_cli.core.wire.report import NodeReport, Origin, options_of
 from polity_cli.monitoring.status.jobs_with_services import evaluate_placement, miss_by_service
 from polity_cli.monitoring.status.kinds import ProblemKind
 from polity_cli.monitoring.status.schedules import (
@@ -68,7 +68,7 @@ def _state_and_problems(
         return JobState.PAUSED, [problem for problem in failed if problem.kind == ProblemKind.FAILED]
     if late is not None:
         is_overrun = late.kind == ProblemKind.OVERRUN
-        return (JobState.OVERRUN if is_overrun else JobState.MISSED), [late]
+        return (JobState.OVERRUN if is_overrun else JobState.MISSED), [*failed, late]
     state = _state_of(facts, seat.runs[0]) if seat.runs else JobState.UNKNOWN
     unreadable = list(evaluate_zones(facts, schedules))
     if unreadable and state == JobState.DONE:
@@ -162,7 +162,11 @@ def _failure_hint(facts: RoleFacts, failure: SlotRun) -> str:
 def _output_hint(facts: RoleFacts, run: SlotRun) -> str:
     """Return where the output of a run is. polity keeps it only for `polity job add`."""
     if facts.origin == Origin.TIMER:
-        return f"`polity job logs {shell_word(facts.role)}` shows its output"
+        # An alert may be read after many later runs, so the command names this one.
+        words = [shell_word(facts.role), f"--failed --at {run.slot}" if slot_time(run.slot) else "--failed"]
+        if facts.role.startswith("-"):  # `shell_word` puts "--" before such a name
+            words.reverse()
+        return f"`polity job logs {' '.join(words)}` shows its output"
     if facts.origin == Origin.BLOCK or not run.node or slot_time(run.slot) is None:
         return f"see `polity slots {shell_word(facts.role)}`"
     user = next((report.work.user for report in facts.reported if report.node == run.node), "")
@@ -295,10 +299,11 @@ def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | 
         f"({latest}) is due"
     )
     recall = recall_command(facts.seats[0].name, facts.seats[0].tenure)
-    hint = (
-        f"check the job on {run.node}. If it is hanging, stop it with `{recall}`. To set a time limit, add "
-        f"--max-runtime to its {facts.command}"
-    )
+    hint = f"check the job on {run.node}. If it is hanging, stop it with `{recall}`"
+    if facts.origin != Origin.TIMER:  # only an added job reports its options
+        hint += f", and check the time limit in its {facts.command}"
+    elif not any("--max-runtime" in options_of(report.work) for report in facts.reported):
+        hint += f". To set a time limit, add --max-runtime to its {facts.command}"
     return Problem(Level.ERROR, ProblemKind.OVERRUN, facts.role, text, hint)
 
 

@@ -14,6 +14,8 @@ from polity_cli.monitoring.status.node_problems import VoterHealth, evaluate_vot
 from polity_cli.monitoring.status.overview import overview
 from polity_cli.monitoring.status.work import Level, Problem, ScheduledJob, Service, Work
 from tests.monitoring.http.servers import blocking_route, serving
+from tests.monitoring.status.evidence import ADDED, judged, node
+from tests.monitoring.status.facts import YESTERDAY, job
 from tests.monitoring.status.statuses import AT, STATUS
 from tests.project.docs.json_reference import HTTP
 from tests.support.browser import Browser
@@ -324,3 +326,12 @@ def test_a_copied_hint_keeps_the_spaces_in_a_name(show, role):
     browser = show(work=Work([Problem(Level.ERROR, "down", role, "is down", f"see `{command}`")]).data())
     browser.run("getSelection().selectAllChildren(document.querySelector('#problems'))")
     assert command in browser.run("getSelection().toString()")
+
+
+@pytest.mark.slow
+def test_a_missed_job_still_shows_its_failure_and_where_the_output_is(show):
+    work = judged([job(code=3, slot=YESTERDAY)], node(ADDED), node(ADDED))
+    browser = show(work=work.data(), roles=[])
+    row = texts(browser, "#jobs tr")[0].replace("\xa0", " ")
+    for part in ("did not run at", "exited with status 3", "polity job logs backup --failed"):
+        assert part in row

@@ -2,6 +2,7 @@
 
 import pytest
 
+from polity_cli.core.wire.report import described
 from polity_cli.roles.run.slots.runs import SlotOutcome
 from tests.monitoring.status.evidence import ADDED, MANAGED_SERVICE, UP, judged, kinds, node
 from tests.monitoring.status.facts import NIGHTLY, NOW, TODAY, YESTERDAY, ended, evaluate, job, seat
@@ -155,7 +156,11 @@ RERUN = "`polity run --rerun --slot '0 3 * * *' backup -- COMMAND`"
             IN_CRONTAB,
             ["`polity recall --holder db2 --term 1 backup`"],
         ),
-        (job(code=1), ADDED, ["`polity job logs backup`", "`polity job run backup` on db2"]),
+        (
+            job(code=1),
+            ADDED,
+            [f"`polity job logs backup --failed --at {TODAY}`", "`polity job run backup` on db2"],
+        ),
         (job(slot=YESTERDAY), ADDED, ["`polity job run backup` on db2", "`polity job remove backup`"]),
         (job(code=1), WITH, ["`polity job run backup` on the node that runs web"]),
         (job(code=1), IN_CRONTAB._replace(origin="block"), ["have its program hold the role"]),
@@ -174,3 +179,31 @@ def test_a_run_whose_node_is_down_is_repeated_on_another():
 def test_the_hint_for_a_missed_job_in_a_crontab_names_cron_and_the_job_commands():
     hint = judged([job(slot=YESTERDAY)], node(ADDED._replace(user="ops"))).problems[0].hint
     assert hint.startswith("check the crontabs and cron's mail. To run it now, run `polity job run ")
+
+
+@pytest.mark.parametrize(("fate", "kind"), [(SlotOutcome.ENDED, "failed"), (SlotOutcome.CUT_OFF, "cut_off")])
+def test_a_missed_run_does_not_hide_the_failure_before_it(fate, kind):
+    work = judged([job(fate, code=3, slot=YESTERDAY)], node(ADDED), node(ADDED))
+    assert (kinds(work), work.jobs[0].state) == ([kind, "missed"], "missed")
+    assert f"`polity job logs backup --failed --at {YESTERDAY}`" in said(work)
+    assert ("exited with status 3" in said(work)) == (kind == "failed")
+
+
+def test_the_hint_for_the_output_is_a_valid_command_for_a_name_with_a_dash():
+    added = ADDED._replace(role="-x")
+    assert f"`polity job logs --failed --at {TODAY} -- -x`" in said(
+        judged([job(code=1, role="-x")], node(added))
+    )
+
+
+@pytest.mark.parametrize(
+    ("report", "is_advised"),
+    [
+        (ADDED, True),
+        (ADDED._replace(options=described({"--max-runtime": ["50"]})), False),
+        (IN_CRONTAB, False),
+    ],
+)
+def test_a_time_limit_is_advised_only_for_a_job_that_is_known_to_lack_one(report, is_advised):
+    work = judged([job(SlotOutcome.RUNNING, slot=YESTERDAY)], node(report), node(report))
+    assert (kinds(work), "--max-runtime" in said(work)) == (["overrun"], is_advised)
