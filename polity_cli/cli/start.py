@@ -35,7 +35,7 @@ def only_reads(args: list[str]) -> bool:
         # Further on, the option could be the value of another one, or belong to the command of a lock.
         case [_, "--help" | "-h"] | ["job" | "notify" | "service" | "voters", _, "--help" | "-h"]:
             return True
-        case ["job", "list" | "logs", *_] | ["service", "list", *_]:
+        case ["job", "history" | "list" | "logs", *_] | ["service", "list", *_]:
             return True
         case ["voters", *options]:
             return all(option.startswith("-") for option in options)

@@ -43,6 +43,7 @@ from tests.bench.http import measure_checks, measure_monitoring
 from tests.bench.idle import measure_idle_services
 from tests.bench.idle_agent import measure_idle_agents
 from tests.bench.job_apply import measure_job_apply
+from tests.bench.job_history import measure_job_history
 from tests.bench.job_start import measure_job_start
 from tests.bench.jobs import measure_jobs
 from tests.bench.links import measure_links
@@ -90,6 +91,7 @@ _BENCHMARKS = {
     "jobs": "many cron jobs that start in the same second",
     "job-apply": "`polity job apply` with 100 jobs, compared with one `polity job add` (needs root)",
     "job-start": "the CPU time of a job's winner and loser, compared with the latest release",
+    "job-history": "`polity job history` for a week of 10 and 100 jobs, and for a day on 50 nodes",
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
     "simulated": "`polity elect --take-over` on 10, 100 and 1,000 simulated nodes",
@@ -219,6 +221,8 @@ def main() -> None:
         measure_links(report, 15 if options.quick else 60)
     elif options.what == "jobs":
         measure_jobs(report, options.row)
+    elif options.what == "job-history":
+        measure_job_history(report, options.quick)
     elif options.what == "changes":
         measure_changes(report, options.quick)
     elif options.what == "etcd":

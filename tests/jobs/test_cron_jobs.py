@@ -45,6 +45,18 @@ def test_a_job_is_added_changed_and_removed_without_touching_other_lines(home):
     assert not os.path.exists(JobFile("poller").folder)
 
 
+def test_the_history_knows_when_the_job_had_which_schedule(home):
+    add("--dry-run", "true")
+    assert not list(home.rglob(".history"))
+    for at in ("0 3 * * *", "0 3 * * *", "@hourly"):
+        add(at=at)
+    polity("job", "remove", "poller")
+    add(at="@hourly")
+    (path,) = home.rglob(".history/*/schedules/poller")
+    lines = [json.loads(line)["line"] for line in path.read_text().strip().split("\n")]
+    assert lines == ["0 3 * * *", "@hourly", "", "@hourly"]
+
+
 def test_the_entry_is_short_and_only_a_private_file_has_the_command_and_the_values(home):
     argv = ("echo", "100%", "'\"\\", "a\nb", "\udcff", "x" * 2000)
     entry = add("--env", "TOKEN=s3cret ", "--", *argv, role="50% d'été")["crontab"]

@@ -50,7 +50,7 @@ def write(job: JobDefinition) -> None:
 
 
 def ask(slot: object = SLOT, role: object = "backup", token: str | None = "t0ken") -> Output:
-    (topic,) = output_topics(SETTINGS._replace(rpc_auth=token)).values()
+    topic = output_topics(SETTINGS._replace(rpc_auth=token))["output"]
     return Output.of(topic.answer({"role": role, "slot": slot}))
 
 

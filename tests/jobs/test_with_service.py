@@ -30,6 +30,8 @@ def command_with(
     """The service has this phase on the node. With None, the agent does not answer."""
     reports = {} if phase is None else {"db1": NodeReport(work=(WorkReport("db", "service", phase=phase),))}
     monkeypatch.setattr(with_service, "read_reports", lambda *_, **__: reports)
+    recorder = Mock(attempt=lambda held, run: run(held), timing=nullcontext)
+    monkeypatch.setattr("polity_cli.jobs.running.command.HistoryRecorder", lambda *_: recorder)
     return ServiceCommand(StoredJob(TIMERS, job), Mock(attempt=nullcontext), "", cancelled_by=int)
 
 

@@ -27,6 +27,7 @@ EXCEPTIONS = {
         "system/shortage.py:shortage",
         "services/units/resources/containers.py:_inspect",
         "core/voter/events.py:take",
+        "jobs/results/logs.py:last_lines",
         "core/voter/schema.py:ledger_error",
     ],
     "reads a reason in a role's log, which is a stored format": [

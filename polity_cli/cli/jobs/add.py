@@ -17,7 +17,7 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.jobs import redirection
-from polity_cli.cli.jobs.adding import JobChecker, plan_changes
+from polity_cli.cli.jobs.adding import JobChecker, install, plan_changes
 from polity_cli.cli.jobs.job import EXAMPLE
 from polity_cli.cli.jobs.options import JobCommand, definition_of
 from polity_cli.cli.jobs.redefinition import check_nothing_omitted
@@ -120,7 +120,7 @@ def _add(
     if (pipeline := admission.pipeline_error(job)) and (old is None or old.argv != job.argv):
         _warn(f"{pipeline}; {pipeline.hint}")  # only a job that is known to be new was refused
     if not dry_run:
-        scheduler.install([plan])
+        install(scheduler, [change])
     data = _job_data(job, now, plan) | {"change": times.effect, "differences": changed}
     lines = [_stored_command(job)]
     lines += describe_differences(f"{'would change' if dry_run else 'changed'} {job.role}", changed)

@@ -15,6 +15,7 @@ from polity_cli.jobs import admission
 from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.effects import Rescheduling, mismatch_error, rescheduling
+from polity_cli.jobs.results.history_recorder import HistoryRecorder
 from polity_cli.jobs.schedulers import choice
 from polity_cli.jobs.schedulers.choice import stored_job
 from polity_cli.jobs.schedulers.scheduler import JobPlan, Scheduler, Warn
@@ -109,3 +110,10 @@ def plan_changes(scheduler: Scheduler, jobs: Sequence[JobDefinition], now: datet
     times = [rescheduling(old, job.schedule, now) for old, job in zip(olds, jobs, strict=True)]
     plans = scheduler.plan([job._replace(since=time.since) for job, time in zip(jobs, times, strict=True)])
     return list(map(JobChange, olds, plans, times, strict=True))
+
+
+def install(scheduler: Scheduler, changes: Sequence[JobChange], unscheduled: Sequence[str] = ()) -> None:
+    """Call `Scheduler.install`, and record the schedules. The history then shows a job that never starts."""
+    scheduler.install([change.plan for change in changes], unscheduled)
+    for change in changes:
+        HistoryRecorder(scheduler, change.plan.job).note_schedule()

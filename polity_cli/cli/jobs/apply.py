@@ -21,7 +21,7 @@ from polity_cli.cli.common.options import (
     seconds_option,
     with_location,
 )
-from polity_cli.cli.jobs.adding import JobChange, JobChecker, plan_changes
+from polity_cli.cli.jobs.adding import JobChange, JobChecker, install, plan_changes
 from polity_cli.cli.jobs.entries import job_of
 from polity_cli.cli.jobs.remove import remove_and_retire
 from polity_cli.errors import BadInput, NotStarted, PolityError
@@ -146,7 +146,7 @@ def _carry_out(invocation: Invocation, content: bytes, *, prunes: bool, dry_run:
             results += [_JobResult(role, "not_in_file", ["--prune removes it"]) for role in unlisted]
         if dry_run:
             return _answer([*results, *(_JobResult(role, "removed") for role in pruned)], dry_run=True)
-        scheduler.install([change.plan for change in changes], unscheduled=pruned)
+        install(scheduler, changes, unscheduled=pruned)
         try:
             for role in pruned:
                 check_not_running(scheduler, role)  # it may have started before it was unscheduled

@@ -9,6 +9,7 @@ _FUNCTIONS = {
     "add": ("add", "add"),
     "apply": ("apply", "apply"),
     "from-cron": ("from_cron", "from_cron"),
+    "history": ("history", "history"),
     "list": ("listing", "list_command"),
     "logs": ("logs", "logs"),
     "remove": ("remove", "remove"),
@@ -29,4 +30,8 @@ _FUNCTIONS = {
     no_args_is_help=False,
 )
 def job() -> None:
-    """Manage scheduled jobs. A job is like a cron job that runs on only one node of the cluster each time."""
+    """Manage scheduled jobs. A job is like a cron job that runs on only one node of the cluster each time.
+
+    `polity job history` shows what has run, and `polity job logs JOB --failed` why it failed. To skip a
+    job's runs for a while, use `polity pause JOB`, and later `polity resume JOB`.
+    """

@@ -33,7 +33,7 @@ def list_command(as_json: bool, location: Location) -> int:
 
     A job appears on several lines if its schedule, command or --catch-up differs between nodes. The command
     is shown only for jobs that were added on this node. To see whether the runs succeeded, use
-    `polity status`.
+    `polity job history`.
     """
     with open_invocation("job list", Options(as_json=as_json, location=location)) as invocation:
         return invocation.report(_carry_out(invocation))

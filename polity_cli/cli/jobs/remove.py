@@ -14,6 +14,7 @@ from polity_cli.cli.common.retirement import retire
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import ElectionAborted
 from polity_cli.jobs.removal import check_not_running
+from polity_cli.jobs.results.history_recorder import HistoryRecorder
 from polity_cli.jobs.schedulers.choice import check_not_of_other_user, find_removable
 from polity_cli.jobs.schedulers.scheduler import Scheduler
 
@@ -33,7 +34,7 @@ from polity_cli.jobs.schedulers.scheduler import Scheduler
 @dry_run_option
 @json_option
 def remove(role: str, interrupts: bool, dry_run: bool, as_json: bool) -> int:
-    """Remove a job from this node. This deletes its timer or cron entry, and its saved output.
+    """Remove a job from this node. This deletes its timer or cron entry and its output, but not its history.
 
     Without --interrupt, it refuses while the job's command is running on this node.
 
@@ -70,6 +71,7 @@ def remove_and_retire(invocation: Invocation, scheduler: Scheduler, role: str) -
     """Remove a job while holding `Scheduler.changing`, and return the result of `retire`."""
     retirement = False, ""
     if job := scheduler.remove(role):
+        HistoryRecorder(scheduler, job).note_removal()
         retirement = retire(invocation, job.role, job.options)
         if invocation.interruption.signal:
             raise ElectionAborted(

@@ -2,7 +2,8 @@
 
 import os
 import syslog
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
 
@@ -13,6 +14,7 @@ from polity_cli.cli.runs import report as run_report
 from polity_cli.errors import PolityError, SlotTaken
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.environment import account_of
+from polity_cli.jobs.results.history_recorder import HistoryRecorder
 from polity_cli.jobs.running import mail, program
 from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.running.command import CapturedCommand
@@ -88,7 +90,8 @@ class JobRunner:
         is_manual = self._report is not None
         options = Options(location=Location(**job.location))
         terminal.log_to_terminal()
-        with run_report.report_start_failure(self._report, spec.role):
+        on_skip = None if is_manual else partial(HistoryRecorder(*self._stored).skip, slot_name(spec.slot))
+        with run_report.report_start_failure(self._report, spec.role), _recording_skip(on_skip):
             spec = spec._replace(work=spec.command._replace(argv=self._command_of(job)))
             os.environ.update(program.carriers_of(job))
             if not job.with_service:
@@ -106,4 +109,15 @@ class JobRunner:
             conflict_exit_code=SlotTaken.exit_code if is_manual else 0,
             report=self._report,
             new_command=partial(self._command_class, self._stored, capture, state_dir),
+            on_skip=on_skip,
         )
+
+
+@contextmanager
+def _recording_skip(on_skip: Callable[[PolityError], None] | None) -> Iterator[None]:
+    try:
+        yield
+    except PolityError as error:
+        if on_skip is not None:
+            on_skip(error)
+        raise

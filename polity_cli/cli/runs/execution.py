@@ -25,7 +25,7 @@ from polity_cli.roles.run.frontend import not_started
 from polity_cli.roles.run.holding.runner import SupervisedCommand
 from polity_cli.roles.run.slots.cron import warnings_about
 from polity_cli.roles.run.slots.retries import Attempts, described
-from polity_cli.roles.run.slots.runs import SlotPaused
+from polity_cli.roles.run.slots.runs import SlotPaused, SlotSkipped
 from polity_cli.roles.run.spec import RunSpec, slot_name
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.clock import monotonic
@@ -53,8 +53,12 @@ def execute(
     conflict_exit_code: int = 3,
     report: str | None = None,
     new_command: Callable[..., SupervisedCommand] | None = None,
+    on_skip: Callable[[PolityError | None], None] | None = None,
 ) -> int:
-    """Run the job, write its report to the file `report`, and return the exit code."""
+    """Run the job, write its report to the file `report`, and return the exit code.
+
+    `on_skip` gets the obstacle if this node gives up on a slot for which it knows of no run.
+    """
     started = monotonic()
     frontend = TerminalFrontend(spec, verbose=options.verbose)
     client = Client(options.location.settings())
@@ -69,6 +73,8 @@ def execute(
         if runs.is_working:  # a report that says "not_started" would invite a second run
             raise
         offer_demo(error, client.settings)
+        if on_skip and attempts and not attempts.own and not attempts.progress.runs:
+            _report_skip(error, runs, on_skip)
         code, reason = _report_failure(error, frontend.interruption, runs, spec, conflict_exit_code)
         if attempts and attempts.own_latest is not None and not frontend.interruption.signal:
             code = result_of(attempts.own_latest).code
@@ -80,6 +86,17 @@ def execute(
     with suppress(Interrupted):  # a signal no longer changes the exit code
         client.close()
     return code
+
+
+def _report_skip(
+    error: PolityError | Interrupted, runs: CommandRuns, on_skip: Callable[[PolityError | None], None]
+) -> None:
+    if isinstance(error, SlotSkipped):
+        on_skip(error.obstacle or (runs.latest.why_waiting if runs.latest else None))
+    elif isinstance(error, Interrupted):
+        on_skip(not_started())
+    elif isinstance(error, SlotPaused) or not isinstance(error, SlotTaken):
+        on_skip(error)
 
 
 def _build_report(

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from polity_cli.core.config.agent_records import rpc_port
+from polity_cli.core.config.environment import DEFAULT_NAMESPACE
 from polity_cli.core.config.settings import Settings, load
 from polity_cli.errors import PolityError
 
@@ -21,3 +22,13 @@ def is_for_cluster(options: Mapping[str, str], settings: Settings) -> bool:
         return location.get("namespace", settings.namespace) == settings.namespace
     is_same_serf = rpc_port(unit_settings.rpc_addr) == rpc_port(settings.rpc_addr)
     return is_same_serf and unit_settings.namespace == settings.namespace
+
+
+def cluster_of(options: Mapping[str, str]) -> tuple[str, str]:
+    """Return the namespace and the RPC address that a unit with these options uses, as far as is known."""
+    location = {name: value for name, value in options.items() if name in _LOCATION}
+    try:
+        settings = load(**location, environ={})
+    except PolityError:
+        return location.get("namespace", DEFAULT_NAMESPACE), location.get("rpc_addr", "")
+    return settings.namespace, settings.rpc_addr

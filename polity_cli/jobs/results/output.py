@@ -6,6 +6,7 @@ belongs to the user of `polity agent`, which serves it, unless the job's output 
 
 import os
 import re
+from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
@@ -18,11 +19,16 @@ from polity_cli.jobs.schedulers.choice import find_job
 from polity_cli.jobs.schedulers.names import OUTPUT_TOPIC
 from polity_cli.jobs.schedulers.scheduler import Scheduler
 from polity_cli.system import files
-from polity_cli.system.clock import Deadline
+from polity_cli.system.clock import DAY_S, Deadline, time
 
 TAIL_BYTES = 32 << 10
 """How much output is kept per attempt. It is small, because it shares a connection with lease heartbeats."""
 KEPT_ATTEMPTS = 20
+KEPT_FAILURES = 100
+"""How many older attempts are kept, for a week, unless they have succeeded."""
+_FAILURE_KEPT_S = 7 * DAY_S
+_SUCCESS = ".done"
+"""The suffix of an empty file that marks a success. An attempt that was killed could not mark its failure."""
 _NO_JOURNAL = "in_crontab"
 _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 
@@ -74,14 +80,30 @@ def save(scheduler: Scheduler, job: JobDefinition, state_dir: str, slot: str, ta
     if not scheduler.make_output_folder(job.role):
         return
     folder = Path(scheduler.output_folder(job.role))
-    others = [path for path in folder.iterdir() if path.name != slot]
-    others.sort(key=os.path.getmtime, reverse=True)
-    for old in others[KEPT_ATTEMPTS - 1 :]:
-        old.unlink()
+    if not (folder / slot).exists():
+        _make_room(folder)
     state = OutputState.PRIVATE if job.is_private else OutputState.SHOWN
     files.replace(str(folder / slot), encode(Output(state, tail, size, scheduler.has_journal).body()), 0o600)
     if not job.is_private:
         scheduler.give_to_agent(str(folder / slot), state_dir)
+
+
+def _make_room(folder: Path) -> None:
+    """Delete the output that is no longer kept once there is another attempt. Raises OSError."""
+    names = set(os.listdir(folder))
+    saved = [(os.path.getmtime(folder / name), name) for name in names if not name.endswith(_SUCCESS)]
+    saved.sort(reverse=True)
+    failures = [name for at, name in saved if name + _SUCCESS not in names and at > time() - _FAILURE_KEPT_S]
+    kept = {*(name for _, name in saved[: KEPT_ATTEMPTS - 1]), *failures[:KEPT_FAILURES]}
+    for name in names:
+        if name.removesuffix(_SUCCESS) not in kept:
+            (folder / name).unlink()
+
+
+def mark_success(scheduler: Scheduler, role: str, slot: str) -> None:
+    """Let later attempts evict the output of this one."""
+    with suppress(OSError):
+        Path(scheduler.output_folder(role), slot + _SUCCESS).touch()
 
 
 def read(settings: Settings, role: str, slot: str, *, with_private: bool = False) -> Output:

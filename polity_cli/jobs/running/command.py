@@ -1,4 +1,4 @@
-"""Runs one attempt of a job as a supervised command, and saves its output."""
+"""Runs one attempt of a job as a supervised command, and saves its output and its result."""
 
 from collections.abc import Callable
 from functools import partial
@@ -7,6 +7,7 @@ from typing import override
 from polity_cli.core.client.session import Session
 from polity_cli.errors import Unfit
 from polity_cli.jobs.results import output
+from polity_cli.jobs.results.history_recorder import HistoryRecorder
 from polity_cli.jobs.running.capture import Capture
 from polity_cli.jobs.schedulers.choice import StoredJob
 from polity_cli.roles.run.holding.runner import SupervisedCommand
@@ -25,6 +26,7 @@ class CapturedCommand(SupervisedCommand):
         self._scheduler, self._job = stored
         self._capture = capture
         self._state_dir = state_dir
+        self._history = HistoryRecorder(*stored)
 
     @override
     def check_eligible(self, session: Session, spec: RunSpec) -> None:
@@ -39,7 +41,13 @@ class CapturedCommand(SupervisedCommand):
             except Unfit as error:
                 return Ended(error.exit_code, unstarted=str(error))
             with self._capture.attempt(save):
-                return self._run_command(held)
+                return self._history.attempt(held, self._run_command)
+
+    @override
+    def close(self) -> None:
+        super().close()
+        self._history.flush()
 
     def _run_command(self, held: Confirmed) -> Ended:
-        return super().run(held)
+        with self._history.timing():
+            return super().run(held)

@@ -12,6 +12,8 @@ from polity_cli.system import systemd
 from polity_cli.system.shell import shell_word
 
 UNIT_PREFIX = "polity-job@"
+OUTPUT_FOLDER = "/var/log/polity-jobs"
+"""The directory with the results of the jobs that have timers."""
 OUTPUT_TOPIC = "output"
 DEFINITION_FILE = "job.json"
 
@@ -60,6 +62,11 @@ def crontab_folder(home: str = "") -> str:
 def crontab_names(home: str = "") -> list[str]:
     """Return the name of each job that is stored for a user's crontab, by default for this user's."""
     return sorted(map(os.path.dirname, glob(f"*/{DEFINITION_FILE}", root_dir=crontab_folder(home))))
+
+
+def scheduler_folders() -> tuple[str, str]:
+    """Return the `folder` of each scheduler."""
+    return OUTPUT_FOLDER, crontab_folder()
 
 
 def may_have_jobs() -> bool:

@@ -88,6 +88,10 @@ class Scheduler(ABC):
         """Return the file that `read` reads."""
 
     @abstractmethod
+    def folder(self) -> str:
+        """Return the directory for what outlives a job. Names that start with a dot are free there."""
+
+    @abstractmethod
     def output_folder(self, role: str) -> str:
         """Return the directory with the saved output of a job."""
 

@@ -33,7 +33,7 @@ from polity_cli.roles.run.slots.runs import (
     slot_time,
 )
 from polity_cli.system.clock import utc
-from polity_cli.system.shell import shell_option, shell_word
+from polity_cli.system.shell import shell_line, shell_option, shell_word
 
 _FAILED_STATES = JobState.FAILED, JobState.CUT_OFF
 
@@ -163,10 +163,8 @@ def _output_hint(facts: RoleFacts, run: SlotRun) -> str:
     """Return where the output of a run is. polity keeps it only for `polity job add`."""
     if facts.origin == Origin.TIMER:
         # An alert may be read after many later runs, so the command names this one.
-        words = [shell_word(facts.role), f"--failed --at {run.slot}" if slot_time(run.slot) else "--failed"]
-        if facts.role.startswith("-"):  # `shell_word` puts "--" before such a name
-            words.reverse()
-        return f"`polity job logs {' '.join(words)}` shows its output"
+        options = ["--failed", "--at", run.slot] if slot_time(run.slot) else ["--failed"]
+        return f"`polity job logs {shell_line(options)} {shell_word(facts.role)}` shows its output"
     if facts.origin == Origin.BLOCK or not run.node or slot_time(run.slot) is None:
         return f"see `polity slots {shell_word(facts.role)}`"
     user = next((report.work.user for report in facts.reported if report.node == run.node), "")

@@ -333,5 +333,5 @@ def test_a_missed_job_still_shows_its_failure_and_where_the_output_is(show):
     work = judged([job(code=3, slot=YESTERDAY)], node(ADDED), node(ADDED))
     browser = show(work=work.data(), roles=[])
     row = texts(browser, "#jobs tr")[0].replace("\xa0", " ")
-    for part in ("did not run at", "exited with status 3", "polity job logs backup --failed"):
+    for part in ("did not run at", "exited with status 3", "polity job logs --failed --at"):
         assert part in row

@@ -159,7 +159,7 @@ RERUN = "`polity run --rerun --slot '0 3 * * *' backup -- COMMAND`"
         (
             job(code=1),
             ADDED,
-            [f"`polity job logs backup --failed --at {TODAY}`", "`polity job run backup` on db2"],
+            [f"`polity job logs --failed --at {TODAY} backup`", "`polity job run backup` on db2"],
         ),
         (job(slot=YESTERDAY), ADDED, ["`polity job run backup` on db2", "`polity job remove backup`"]),
         (job(code=1), WITH, ["`polity job run backup` on the node that runs web"]),
@@ -185,7 +185,7 @@ def test_the_hint_for_a_missed_job_in_a_crontab_names_cron_and_the_job_commands(
 def test_a_missed_run_does_not_hide_the_failure_before_it(fate, kind):
     work = judged([job(fate, code=3, slot=YESTERDAY)], node(ADDED), node(ADDED))
     assert (kinds(work), work.jobs[0].state) == ([kind, "missed"], "missed")
-    assert f"`polity job logs backup --failed --at {YESTERDAY}`" in said(work)
+    assert f"`polity job logs --failed --at {YESTERDAY} backup`" in said(work)
     assert ("exited with status 3" in said(work)) == (kind == "failed")
 
 

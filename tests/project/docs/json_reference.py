@@ -174,6 +174,21 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("catch_up", "yes/no", "whether it has `--catch-up` on these nodes"),
         Key("problems", "texts by name", "the job's problem on each node that has one"),
     ),
+    "job runs": (
+        Key("role", "text"),
+        Key("node", "text?", "the node, unless there was none or several skipped the run"),
+        Key("state", "running|done|failed|interrupted|skipped|missed|no_record", "the result"),
+        Key("count", "count", "how many consecutive runs share the entry"),
+        Key("begun", "text", "when the first of them began, or was due"),
+        Key("last_begun", "text", "the same for the last, which the other keys describe"),
+        Key("scheduled", "text", "its scheduled time"),
+        Key("attempt", "count", "its attempt number"),
+        Key("manual", "yes/no", "whether `polity job run` started it"),
+        Key("duration_s", "number?", "the longest duration of the command"),
+        Key("exit_code", "count?", "the command's exit status"),
+        Key("reason", "text", "why the run was stopped or skipped"),
+        Key("last_line", "text?", "a failure's last line of output, if you may read it"),
+    ),
     "job output": (
         Key("run", "slot", "the attempt that produced the output"),
         Key(
@@ -750,6 +765,10 @@ COMMANDS: dict[str, tuple[Key, ...]] = {
         Key("changed", "yes/no", "whether any job changes"),
         Key("jobs", "[applied job]", "each job"),
         Key("errors", "[text]", "the file's errors"),
+    ),
+    "job history": (
+        Key("runs", "[job runs]", "the entries, newest last"),
+        Key("silent", "[text]", "nodes whose records are missing"),
     ),
     "job list": (
         Key("jobs", "[listed job]", "one entry for each distinct definition of a job"),

@@ -57,7 +57,7 @@ def test_a_user_replaces_an_election_with_a_job_and_operates_it_without_root(sit
     roots_list = db1.do(f"{SERF_ENV} POLITY_RPC_USER=ops /opt/polity/bin/polity job list")
     assert re.search("poller .*added by another user", roots_list)
     status = ops(db3, "polity status")[1]
-    assert "`polity job logs failing --failed --at " in status
+    assert "`polity job logs --failed --at " in status
     assert "`polity job run failing`" in status
     assert "cannot run" not in status
     assert "poller runs at '* * * * *'" in ops(db1, "polity doctor")[1]

@@ -93,7 +93,12 @@ def test_a_job_can_be_added_run_and_removed(site: Site) -> None:
     assert "systemctl enable --now polity-job@backup.timer" in db2.run("polity doctor").stdout
     assert [answer(host, "job remove", "backup")["retired"] for host in (db1, db2)] == [False, True]
     assert "backup" not in db3.run("polity status").stdout
-    left = db1.do(f"find {UNITS} /var/log/polity-jobs -name '*backup*'")
+    runs = answer(db3, "job history", "backup")["runs"]
+    assert [(run["node"], run["state"], run["last_line"]) for run in runs] == [
+        ("db1", "failed", None),
+        ("db2", "done", None),
+    ]
+    left = db1.do(f"find {UNITS} /var/log/polity-jobs -name '*backup*' ! -path '*/.history/*'")
     assert left.split() == [f"{UNITS}/polity-job@backup.service.d"]
 
 

@@ -86,6 +86,10 @@ class CronScheduler(Scheduler):
         return JobFile(name).path
 
     @override
+    def folder(self) -> str:
+        return crontab_folder()
+
+    @override
     def output_folder(self, role: str) -> str:
         return JobFile.of(role).output_folder
 

@@ -13,6 +13,7 @@ from polity_cli.jobs.definitions import environment
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.env_hashes import hashes_of
 from polity_cli.jobs.definitions.schedule import Schedule
+from polity_cli.jobs.schedulers.names import OUTPUT_FOLDER
 from polity_cli.jobs.schedulers.scheduler import (
     JobInspection,
     JobPlan,
@@ -52,6 +53,10 @@ class TimerScheduler(Scheduler):
     @override
     def definition_path(self, name: str) -> str:
         return path_of(JobUnits(name).service)
+
+    @override
+    def folder(self) -> str:
+        return OUTPUT_FOLDER
 
     @override
     def output_folder(self, role: str) -> str:

@@ -16,13 +16,12 @@ from typing import NamedTuple
 
 from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.definitions.environment import PATH
-from polity_cli.jobs.schedulers.names import UNIT_PREFIX, installed_names, name_of
+from polity_cli.jobs.schedulers.names import OUTPUT_FOLDER, UNIT_PREFIX, installed_names, name_of
 from polity_cli.jobs.schedulers.timers.env_files import EnvFile
 from polity_cli.jobs.schedulers.timers.on_calendar import on_calendar
 from polity_cli.system import systemd
 from polity_cli.system.unit_files import args_of, command_line, read
 
-OUTPUT_FOLDER = "/var/log/polity-jobs"
 _HEADER = "# Written by `polity job add`. `polity job remove` deletes it.\n"
 _REMOVING = ".service.removing"
 _EXTRA_ARGS = "X-PolityOptions"

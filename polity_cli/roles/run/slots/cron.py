@@ -13,6 +13,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta, tzinfo
 from functools import lru_cache
 from io import BytesIO
+from itertools import takewhile
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from cronsim import CronSim, CronSimError
@@ -44,6 +45,8 @@ _ALIASES = {
 _RANGE_TO_SUNDAY = re.compile(r"\b([1-6]|mon|tue|wed|thu|fri|sat)-(?:0|sun)\b", re.IGNORECASE)
 _MINUTE = timedelta(minutes=1)
 _DAY = timedelta(days=1)
+_CLOCK_CHANGE = timedelta(hours=3)
+"""The largest step of a clock that cron treats as daylight saving time."""
 _SEARCHED_YEARS = 50
 """The search limit, as in CronSim. A schedule might match only times that a clock change skips."""
 _CRONIE_PATH = "/usr/sbin/crond"
@@ -68,6 +71,22 @@ def latest_slots(line: str, count: int, now: datetime | None = None) -> list[str
     while len(slots) < count:
         before = time_of(slots[-1]) - _MINUTE
         slots.append(slot_of(line, before.astimezone(now.tzinfo)))
+    return slots
+
+
+def slots_between(line: str, zone: tzinfo, first_at: float, last_at: float) -> dict[str, int]:
+    """Return the slots of `line` between two Unix times, each with its Unix time. Raises BadInput."""
+    fields = schedule_of(line)
+    is_fixed = has_fixed_time(fields)
+    first, last = (datetime.fromtimestamp(at, zone).replace(tzinfo=None) for at in (first_at, last_at))
+    slots = {}
+    with suppress(CronSimError):  # the line never runs
+        for local in takewhile(
+            lambda local: local <= last + _CLOCK_CHANGE, CronSim(fields, first - _CLOCK_CHANGE)
+        ):
+            for firing in firing_times(local.replace(tzinfo=zone), is_fixed=is_fixed):
+                if first_at <= firing.timestamp() <= last_at:
+                    slots[firing.strftime(_SLOT_FORMAT)] = int(firing.timestamp())
     return slots
 
 

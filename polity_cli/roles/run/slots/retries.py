@@ -53,6 +53,7 @@ from polity_cli.roles.run.slots.runs import (
     SlotOutcome,
     SlotPaused,
     SlotRun,
+    SlotSkipped,
     age_s,
     read_log,
     refusal,
@@ -234,9 +235,9 @@ class Attempts:
                     if used := refusal(session, spec._replace(role=self._role)):
                         return used
                 if monotonic() >= until_s:
-                    return SlotTaken(
+                    return SlotSkipped(
                         f"nothing was started for the slot {self._slot.plain_name} of {spec.role}: {why}",
-                        is_news=True,
+                        obstacle=why,
                         hint=why.hint if isinstance(why, NotFit) else self._hint(),
                     )
                 self._sleep(min(until_s - monotonic(), _WAIT_FOR_OTHERS_S / 4))

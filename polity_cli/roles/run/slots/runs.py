@@ -21,7 +21,7 @@ from polity_cli.core.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.core.consensus.tenure import MAX_TERM, PAUSED, Tenure
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.waiters import has_voting_ledger
-from polity_cli.errors import NoQuorum, NotFounded, SerfError, SlotTaken
+from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
 from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.roles.run.slots.cron import is_on_schedule, latest_slots, time_of
@@ -53,6 +53,14 @@ _MAX_START_WITHIN_S = 1e6
 
 class SlotPaused(SlotTaken):
     """The role is paused, so the slot is skipped and is not retried."""
+
+
+class SlotSkipped(SlotTaken):
+    """This node has given up on a slot for which it knows of no run. `obstacle` is the cause, if known."""
+
+    def __init__(self, message: str, *, hint: str, obstacle: PolityError | None = None) -> None:
+        super().__init__(message, is_news=True, hint=hint)
+        self.obstacle = obstacle
 
 
 def slot_paused_error(spec: RunSpec, tenure: Tenure) -> SlotPaused | None:
@@ -308,10 +316,9 @@ def too_old(role: str, slot: Slot) -> SlotTaken:
         if slot.is_catch_up
         else "repeat the command manually with --rerun"
     )
-    return SlotTaken(
+    return SlotSkipped(
         f"nothing was started for the slot {slot.plain_name} of {role}: it was due "
         f"{age_s(slot.plain_name):.0f} s ago, and --start-within is {slot.start_within_s:.10g} s",
-        is_news=True,
         hint=f"to run it anyway, {how}",
     )
 
