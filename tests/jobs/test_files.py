@@ -167,7 +167,7 @@ def test_without_a_token_the_agent_serves_only_shared_output(tmp_path: Path) -> 
     write(JOB)
     output.save(TIMERS, JOB, str(tmp_path), SLOT, b"secret", 6)
     shown = Output(OutputState.SHOWN, b"secret", 6)
-    assert (ask(token=None), ask()) == (Output(OutputState.NOT_SHARED), shown)
+    assert (ask(token=None), ask()) == (Output(OutputState.PRIVATE, needs_token=True), shown)
     assert output.read(SETTINGS, "backup", SLOT, with_private=True) == shown
     write(JOB._replace(shares_output=True))
     assert ask(token=None) == shown

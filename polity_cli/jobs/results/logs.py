@@ -30,13 +30,13 @@ _FATES = {
     RunState.FAILED: SlotOutcome.ENDED,
     RunState.INTERRUPTED: SlotOutcome.CUT_OFF,
 }
+_WHY_NOT_SHARED = (
+    "{node} does not share the output, because its Serf has no RPC token: run this command on {node}, as "
+    "the user who added the job. To read it on any node, add the job again with --shared-output, or "
+    "set an RPC token on every node"
+)
 _WHY_MISSING = {
     OutputState.PRIVATE: "the output is private: run this command on {node}, as the user who added the job",
-    OutputState.NOT_SHARED: (
-        "{node} does not share the output, because its Serf has no RPC token: run this command on {node}, as "
-        "the user who added the job. To read it on any node, add the job again with --shared-output, or "
-        "set an RPC token on every node"
-    ),
     OutputState.NOT_KEPT: "{node} has not kept this output{try_journal}",
     OutputState.NOT_ADDED: (
         "the job was not added with `polity job add` on {node}: check cron's mail or the journal there"
@@ -163,5 +163,5 @@ def logs_of(session: Session, settings: Settings, role: str, runs: Iterable[Slot
         if output.state is OutputState.NO_ANSWER:
             silent.add(run.node)
         try_journal = f": try `{journal}` there" if output.has_journal else ""
-        why = _WHY_MISSING.get(output.state, "").format(node=run.node, try_journal=try_journal)
-        yield AttemptLog(run, output, why)
+        why = _WHY_NOT_SHARED if output.needs_token else _WHY_MISSING.get(output.state, "")
+        yield AttemptLog(run, output, why.format(node=run.node, try_journal=try_journal))

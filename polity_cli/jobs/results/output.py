@@ -36,7 +36,6 @@ _SLOT = re.compile(r"\d[\w:+-]{0,40}", re.ASCII)
 class OutputState(StrEnum):
     SHOWN = "shown"
     PRIVATE = "private"
-    NOT_SHARED = "not_shared"
     NOT_KEPT = "not_kept"
     NOT_ADDED = "not_added"
     UNREADABLE = "unreadable"
@@ -51,6 +50,8 @@ class Output(NamedTuple):
     size: int = 0
     has_journal: bool = True
     """Whether the node's journal has the rest of the output."""
+    needs_token: bool = False
+    """Whether the output is PRIVATE only because Serf has no RPC token."""
 
     @property
     def text(self) -> str:
@@ -58,7 +59,8 @@ class Output(NamedTuple):
 
     def body(self) -> Body:
         """Return the form for a file or for another node."""
-        return {"state": self.state, "tail": self.tail, "size": self.size, _NO_JOURNAL: not self.has_journal}
+        body = {"state": self.state, "tail": self.tail, "size": self.size, _NO_JOURNAL: not self.has_journal}
+        return body | {"needs_token": True} if self.needs_token else body
 
     @staticmethod
     def of(body: Body | None) -> Output:
@@ -68,7 +70,9 @@ class Output(NamedTuple):
                 OutputState
             ):
                 has_journal = rest.get(_NO_JOURNAL) is not True
-                return Output(OutputState(state), tail[-TAIL_BYTES:], max(size, len(tail)), has_journal)
+                needs_token = rest.get("needs_token") is True
+                size = max(size, len(tail))
+                return Output(OutputState(state), tail[-TAIL_BYTES:], size, has_journal, needs_token)
         return Output(OutputState.UNREADABLE)
 
 
@@ -129,7 +133,7 @@ def read(settings: Settings, role: str, slot: str, *, with_private: bool = False
     if output.state is OutputState.PRIVATE:
         return output._replace(state=OutputState.SHOWN) if with_private else Output(OutputState.PRIVATE)
     if output.state is OutputState.SHOWN and not (with_private or settings.rpc_auth or job.shares_output):
-        return Output(OutputState.NOT_SHARED)
+        return Output(OutputState.PRIVATE, needs_token=True)
     return output
 
 

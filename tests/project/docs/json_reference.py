@@ -193,9 +193,8 @@ PARTS: dict[str, tuple[Key, ...]] = {
         Key("run", "slot", "the attempt that produced the output"),
         Key(
             "state",
-            "shown|private|not_shared|not_kept|not_added|unreadable|no_answer",
-            "whether the output is shown, or why not. `not_shared`: Serf has no RPC token there, and "
-            "the job has no `--shared-output`. `not_added`: the node did not use `polity job add`",
+            "shown|private|not_kept|not_added|unreadable|no_answer",
+            "whether the output is shown, or why not. `not_added`: the node did not use `polity job add`",
         ),
         Key("output", "text?", "the last 32 KiB of the output"),
         Key("bytes", "count", "the size of the whole output, if shown"),
