@@ -12,6 +12,7 @@ ROOT = Path(__file__).parents[2]
 
 _JOBS = (
     "real/cluster/test_cron.py real/hosts/test_*job*.py real/hosts/test_catch_up.py "
+    "real/cluster/test_job_history.py real/hosts/test_apply.py real/hosts/test_like_cron.py "
     "real/hosts/test_agent_install.py real/hosts/test_export.py real/hosts/test_stored_units.py "
     "real/cluster/test_stored_*.py cli compatibility"
 )

@@ -11,12 +11,11 @@ from tests.real.hosts import election_guide
 from tests.real.hosts.hosts import set_up, wait_for
 from tests.real.hosts.users_serf import HOME, SERF_ENV, add_user, as_ops, start_serf
 from tests.support.needs import demand
-from tests.support.releases import exported
+from tests.support.releases import V0_14_0, exported
 from tests.support.shapes import mismatches
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
-WITHOUT_MAIL = "411f2f30"
 """The last release without --mail-to."""
 NEVER = "0 3 29 2 *"
 SENDMAIL = """#!/bin/sh
@@ -215,6 +214,6 @@ def test_apply_says_so_if_the_file_has_replaced_the_crontab_and_an_older_release
     host.do(as_ops(f"crontab -r; {reinstall}"))
     assert host.do(as_ops("polity job apply jobs.cron 2>&1")) == "report: added\n"
 
-    old = f"PYTHONPATH=/run/shared/{exported(WITHOUT_MAIL, site.shared).name} polity"
+    old = f"PYTHONPATH=/run/shared/{exported(V0_14_0, site.shared).name} polity"
     assert "--mail-to" not in host.do(as_ops(f"{old} job add --help"))
     assert "done by team" in host.do(as_ops(f"{old} job from-cron report --report report.json"))
