@@ -211,6 +211,13 @@ def test_prune_leaves_a_running_job_and_those_of_another_cluster(apply, monkeypa
     assert outcomes(apply(POLLER, "--prune")) == {"poller": "added", "dump": "removed"}
 
 
+def test_the_history_knows_the_schedules_of_applied_and_pruned_jobs(apply, home):
+    apply(DUMP)
+    apply(POLLER, "--prune")
+    lines = {path.name: len(path.read_text().strip().split("\n")) for path in home.rglob("schedules/*")}
+    assert lines == {"dump": 2, "poller": 1}
+
+
 def test_an_interrupted_command_is_finished_by_the_next_one(apply, home, monkeypatch):
     def die(*_):
         raise MemoryError

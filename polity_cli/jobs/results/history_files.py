@@ -42,11 +42,12 @@ def day_of(at: float) -> str:
     return utc(int(at))[:10]
 
 
-def append(path: Path, line: bytes) -> None:
-    """Add a line to a file, and wait for the disk. Raises OSError."""
+def append(path: Path, line: bytes, *, syncs: bool = False) -> None:
+    """Add a line to a file, and with `syncs` wait for the disk. Raises OSError."""
     with open(_open(path, os.O_APPEND), "wb") as file:
         if os.fstat(file.fileno()).st_size + len(line) < MAX_FILE_BYTES:
             file.write(b"\n" + line)  # A full disk may have cut the previous line short.
+        if syncs:
             file.flush()
             os.fsync(file.fileno())
 

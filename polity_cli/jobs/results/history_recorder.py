@@ -125,7 +125,7 @@ class HistoryRecorder:
             if not path.parent.exists():
                 history_files.prune(self._folder, self._scheduler.names())
         try:
-            history_files.append(path, line_of(record))
+            history_files.append(path, line_of(record), syncs=True)
         except OSError as error:
             if record.took_s is not None:
                 logger.warning("cannot record the run for `polity job history`: %s", error)
