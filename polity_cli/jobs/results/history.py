@@ -82,7 +82,7 @@ class History:
         with_agent = {node for node in session.agent_nodes() if nodes is None or node in nodes}
         members = [node for node in session.members() if node.name in with_agent]
         answered = self._ask([node.name for node in members if node.status == MemberStatus.ALIVE], question)
-        work = {node: report.work for node, report in read_reports(session, answered, fresh_s=1).items()}
+        work = {node: report.work for node, report in read_reports(session, answered).items()}
         for member in sorted(members):
             if member.name not in work and not member.is_retired:
                 self.missing[member.name] = _SILENT if member.status == MemberStatus.ALIVE else _DOWN
