@@ -97,8 +97,8 @@ class Drain:
         services.remember_held_services(self._tenures_at_start, self.kept)
         if admission.is_repeated and not self._force:
             retry_loop.until(services.track_earlier_moves)
-        if admission.is_repeated and elections is not None:
-            retry_loop.until(elections.track_earlier_leases)
+        if elections is not None:
+            retry_loop.until(partial(elections.track_earlier_leases, is_repeated=admission.is_repeated))
         request = DrainRequest(self.node, admission.reason, self._force, self.kept)
         evacuation = Evacuation(request, checks, services, self._dead_runs, elections)
 
@@ -108,7 +108,7 @@ class Drain:
 
         retry_loop.until(step)
         self.moved = evacuation.moved
-        self.doubts = evacuation.doubts
+        self.doubts = [*evacuation.doubts, *(elections.warnings if elections else ())]
 
         if services.failure is not None:
             roll_back(retry_loop, self.node, admission.own_term, services.failure)

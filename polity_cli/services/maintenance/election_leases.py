@@ -41,6 +41,7 @@ class ElectionLeases:
         """The names of the leases that the node may have, each with its seat as messages show it."""
         self._wait: tuple[Deadline, Obstacle] | None = None
         """The current wait. Nothing shortens a lease, so there is no need to read any before it is over."""
+        self.warnings: list[str] = []
 
     def track_held_seats(
         self, session: Session, tenures: Mapping[str, Tenure], kept: tuple[str, int] | None
@@ -71,23 +72,41 @@ class ElectionLeases:
             hint=WAIT_LONGER + ", or move the role with `polity transfer` once its script has finished",
         )
 
-    def track_earlier_leases(self, session: Session) -> None:
-        """Track all leases that name the node, because an earlier drain may have recalled their seats."""
+    def track_earlier_leases(self, session: Session, *, is_repeated: bool) -> None:
+        """Track the leases of seats that the node has lost already, because their scripts may still run.
+
+        A first drain only warns about one that outlasts it. The operator has moved that role by hand, which
+        is the advice for a long lease.
+        """
+        for name, seat in self._leases_naming_node(session).items():
+            if name in self._pending:
+                continue
+            left_s = self._left_s(session, name)
+            if is_repeated or left_s <= self._deadline.left_s():
+                self._pending[name] = seat
+            else:
+                self.warnings.append(
+                    f"{self._node} no longer holds {seat}, but its lease runs for another {left_s} s, which "
+                    "is longer than the timeout; check that its script has finished"
+                )
+
+    def _leases_naming_node(self, session: Session) -> dict[str, str]:
+        """Return the leases that the node may have, each with its seat."""
         tenures = read_active(session, operation_deadline())
         view = View(tenures)
         elections = [seat for seat in roles_in(tenures) if view.kind_of(seat) is Kind.ELECTION]
         seats = {leases.lease_name(seat): seat for seat in elections}
+        found = {}
         is_complete = False
         with suppress(NoQuorum):  # the voters may be too slow to list the leases
             listed = [*answer for answer in session.leases.running(deadline=Deadline(ANSWER_S))]
             for lease in listed:
                 if lease.node == self._node and leases.is_promise(lease.role):
                     # The name is a hash, and a seat is unknown once its role has been forgotten.
-                    self._pending.setdefault(lease.role, seats.get(lease.role, "a former role"))
+                    found[lease.role] = seats.get(lease.role, "a former role")
             # The lease of VOTER_LIST stands for those that did not fit into a message.
             is_complete = all(lease.role != VOTER_LIST for lease in listed)
-        if not is_complete:
-            self._pending |= seats
+        return found if is_complete else found | seats
 
     def poll(self, session: Session, tenures: Mapping[str, Tenure]) -> Obstacle | None:
         """Return an obstacle until all leases have expired. The node must hold no seat in `tenures`.
@@ -107,9 +126,9 @@ class ElectionLeases:
 
     def _longest_lease(self, session: Session) -> tuple[int, str]:
         """Return how long the node's longest lease may still run, and its seat."""
-        longest = 0, ""
-        for name, seat in self._pending.items():
-            lease = leases.read_named_lease(session, name, operation_deadline())
-            own_s = lease.left_s if lease.node == self._node else 0
-            longest = max(longest, (max(own_s, lease.older_s), seat))
-        return longest
+        left = ((self._left_s(session, name), seat) for name, seat in self._pending.items())
+        return max(left, default=(0, ""))
+
+    def _left_s(self, session: Session, name: str) -> int:
+        lease = leases.read_named_lease(session, name, operation_deadline())
+        return max(lease.left_s if lease.node == self._node else 0, lease.older_s)

@@ -154,4 +154,4 @@ def a_drain_reads_the_lease_only_before_its_recall(patch):
 
 @bug(LeasedElections("E22", cron.the_drain_is_repeated))
 def a_repeated_drain_forgets_a_recalled_seat(patch):
-    patch.setattr(ElectionLeases, "track_earlier_leases", lambda *_: None)
+    patch.setattr(ElectionLeases, "track_earlier_leases", lambda *_, **__: None)

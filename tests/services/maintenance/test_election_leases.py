@@ -18,7 +18,7 @@ from polity_cli.core.election.steps import run_election
 from polity_cli.core.operations import uses
 from polity_cli.core.operations.drains import is_drained
 from polity_cli.errors import ElectionAborted, LostElection, NoQuorum, StillWorking
-from polity_cli.services.maintenance.drain import Drain
+from polity_cli.services.maintenance.drain import Drain, undrain
 from polity_cli.services.maintenance.retry_loop import RetryLoop
 from polity_cli.system.clock import Deadline
 from polity_cli.system.stop import Stop
@@ -101,9 +101,18 @@ def test_a_forced_drain_does_not_wait(cluster):
     assert took_s < 10
 
 
-def test_a_first_drain_does_not_wait_for_a_role_that_the_operator_has_moved(cluster):
+def test_a_first_drain_warns_about_the_long_lease_of_a_role_that_the_operator_has_moved(cluster):
     cluster.session("n3").transfer("dns", "n2")
-    assert drain(cluster, timeout_s=10)[0] == []
+    operation = Drain("n1", "", force=False)
+    operation.run(RetryLoop(cluster.client("n3").session, Deadline(10), Stop(), print))
+    (warning,) = operation.doubts
+    assert re.match(r"n1 no longer holds dns, but its lease runs for another 9\d s", warning)
+
+
+def test_a_drain_after_an_undrain_waits_for_the_rest_of_the_lease(cluster):
+    interrupt_the_wait(cluster)
+    undrain(cluster.session("n3"), "n1", "", Deadline(5))
+    assert drain(cluster)[1] > 85
 
 
 def test_a_drain_waits_for_a_seat_that_something_else_recalls_first(cluster):
