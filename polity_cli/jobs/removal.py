@@ -12,13 +12,15 @@ from polity_cli.services.units import job_lock
 from polity_cli.services.units.managed_service import ManagedService
 from polity_cli.system.shell import shell_word
 
+_NOT_REMOVED = "nothing was removed"
 
-def check_not_running(scheduler: Scheduler, role: str) -> None:
-    """Raise StillWorking if the job's command is running on this node."""
-    if scheduler.is_running(role):
-        raise _running_error(
-            f"the job {role} is running", f"polity job remove --interrupt {shell_word(role)}"
-        )
+
+def check_not_running(scheduler: Scheduler, *roles: str, outcome: str = _NOT_REMOVED) -> None:
+    """Raise StillWorking if the command of one of these jobs is running on this node."""
+    if running := [role for role in roles if scheduler.is_running(role)]:
+        jobs = f"job {running[0]} is" if len(running) == 1 else f"jobs {', '.join(running)} are"
+        commands = [f"polity job remove --interrupt {shell_word(role)}" for role in running]
+        raise _running_error(f"the {jobs} running", "; ".join(commands), outcome)
 
 
 def check_no_job_runs_with(service: ManagedService, role: str) -> None:
@@ -38,8 +40,8 @@ def _stop_command(jobs: Iterable[JobUnits]) -> str:
     return f"systemctl stop {' '.join(f'{units.service} {units.manual}' for units in jobs)}"
 
 
-def _running_error(problem: str, stop_command: str) -> StillWorking:
+def _running_error(problem: str, stop_command: str, outcome: str = _NOT_REMOVED) -> StillWorking:
     return StillWorking(
-        f"nothing was removed, because {problem} on this node",
+        f"{outcome}, because {problem} on this node",
         hint=f"repeat this command when the run has finished. To interrupt the run, use `{stop_command}`",
     )

@@ -128,6 +128,11 @@ def test_the_errors_of_all_stages_are_reported_together_in_the_order_of_their_li
     assert "lines 4, 7: this is a pipeline" in answer["stderr"]
 
 
+def test_an_entrys_error_does_not_hide_that_its_name_is_used_twice(apply):
+    errors = apply("# polity: a\n@daily x | y\n# polity: a\n@daily true\n")["errors"]
+    assert [error[:26] for error in errors] == ["line 2: this is a pipeline", "line 4: line 2 has the nam"]
+
+
 def test_an_endless_file_is_refused():
     assert "larger than" in polity("job", "apply", "/dev/zero")["error"]
 
@@ -206,7 +211,9 @@ def test_prune_leaves_a_running_job_and_those_of_another_cluster(apply, monkeypa
     add("--namespace", "other", "true", role="foreign")
     with monkeypatch.context() as patch:
         patch.setattr(CRONTAB, "is_running", lambda role: True)
-        assert apply(POLLER, "--prune")["exit_code"] == 3
+        refusal = apply(POLLER, "--prune")
+    assert refusal["exit_code"] == 3
+    assert refusal["error"].startswith("nothing was changed, because the job dump is running")
     assert CRONTAB.names() == ["dump", "foreign"]
     assert outcomes(apply(POLLER, "--prune")) == {"poller": "added", "dump": "removed"}
 

@@ -22,7 +22,7 @@ from polity_cli.cli.common.options import (
     with_location,
 )
 from polity_cli.cli.jobs.adding import JobChange, JobChecker, install, plan_changes
-from polity_cli.cli.jobs.entries import job_of
+from polity_cli.cli.jobs.entries import job_of, role_of
 from polity_cli.cli.jobs.remove import remove_and_retire
 from polity_cli.errors import BadInput, NotStarted, PolityError
 from polity_cli.jobs.definitions import crontab_file
@@ -137,8 +137,7 @@ def _carry_out(invocation: Invocation, content: bytes, *, prunes: bool, dry_run:
         return _refusal(list(_with_lines(report.errors)))
 
     pruned = list(unlisted) if prunes else []
-    for role in pruned:
-        check_not_running(scheduler, role)
+    check_not_running(scheduler, *pruned, outcome="nothing was changed")
     with nullcontext() if dry_run else scheduler.changing([*roles, *pruned]):
         changes = plan_changes(scheduler, list(jobs.values()), current_datetime(UTC))
         results = list(map(_result_of, changes))
@@ -149,7 +148,8 @@ def _carry_out(invocation: Invocation, content: bytes, *, prunes: bool, dry_run:
         install(scheduler, changes, unscheduled=pruned)
         try:
             for role in pruned:
-                check_not_running(scheduler, role)  # it may have started before it was unscheduled
+                # It may have started before it was unscheduled.
+                check_not_running(scheduler, role, outcome="the removal is unfinished")
                 _, retirement = remove_and_retire(invocation, scheduler, role)
                 invocation.close()
                 results.append(_JobResult(role, "removed", [retirement] if retirement else []))
@@ -169,12 +169,14 @@ def _jobs_in(
     first_lines: dict[str, int] = {}
     for entry in entries:
         with report.checking(entry.line):
+            role = role_of(entry)
+            first = first_lines.setdefault(role, entry.line)
+            if first != entry.line:
+                twice = BadInput(f"line {first} has the name {role} too", hint="give each entry its own name")
+                report.refuse(entry.line, twice)
             job = job_of(entry, scheduler, location)
-            if (first := first_lines.setdefault(job.role, entry.line)) != entry.line:
-                raise BadInput(
-                    f"line {first} has the name {job.role} too", hint="give each entry its own name"
-                )
-            jobs[entry.line] = job
+            if first == entry.line:
+                jobs[entry.line] = job
     return jobs
 
 

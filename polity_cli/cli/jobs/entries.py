@@ -10,6 +10,7 @@ import click
 
 from polity_cli.cli.common.options import Location
 from polity_cli.cli.jobs.options import JobCommand, definition_of
+from polity_cli.core.consensus.names import composed
 from polity_cli.errors import BadInput
 from polity_cli.jobs import admission
 from polity_cli.jobs.definitions import environment
@@ -23,6 +24,11 @@ _COMMENT = JobCommand(
     "polity:", add_help_option=False, params=[click.Option(["--pipefail/--no-pipefail"], default=None)]
 )
 _SHELLS_WITH_PIPEFAIL = "bash", "ksh", "zsh"
+
+
+def role_of(entry: CrontabEntry) -> str:
+    """Return the name in an entry's comment, even if the rest of the entry is invalid. Raises BadInput."""
+    return composed(_parse_comment(entry).params["role"])
 
 
 def job_of(entry: CrontabEntry, scheduler: Scheduler, location: Location) -> JobDefinition:
@@ -47,7 +53,7 @@ def job_of(entry: CrontabEntry, scheduler: Scheduler, location: Location) -> Job
     if zone := other_zone(job, variables):
         raise BadInput(
             f"CRON_TZ is {zone}, which is not this machine's time zone, and only some crons obey it",
-            hint="delete that line. Write the times in this machine's zone, or as root use --time-zone",
+            hint="delete CRON_TZ. Write the times in this machine's zone, or as root use --time-zone",
         )
     _check_no_user_field(entry.command, variables, scheduler.search_path(job))
     return job
@@ -74,7 +80,8 @@ def _script_and_shell(command: str, pipefail: bool | None, shell: str) -> tuple[
     if pipefail is None and admission.hides_failures(command):
         raise BadInput(
             "this is a pipeline, so a run would count as done even if its first command fails",
-            hint="add --pipefail to its comment, or --no-pipefail if only the last command matters",
+            hint="add --pipefail to its comment, which runs it in bash, or --no-pipefail if only the last "
+            "command matters",
         )
     if not pipefail:
         return command, shell
