@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from concurrent.futures import wait as wait_for_futures
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import cached_property, partial
 from math import inf
 from types import TracebackType
@@ -40,6 +40,7 @@ from polity_cli.errors import (
     OutcomeUnknown,
     SerfUnreachable,
 )
+from polity_cli.library.admission import ADMISSION
 from polity_cli.library.backend import Backend, GivenSettings
 from polity_cli.library.election import Election, elect_node
 from polity_cli.library.hold import Hold, notify_holds_of_close
@@ -439,7 +440,8 @@ class Polity:
                 session, request._replace(role=name), deadline, take_over=take_over, lease_s=lease
             )
 
-        return self._start(Purpose.ELECT, elect, role, timeout_s, _ELECTION_OPTIONS)
+        queues = not (wait or lease)  # an election with a lease may be a renewal
+        return self._start(Purpose.ELECT, elect, role, timeout_s, _ELECTION_OPTIONS, queues=queues)
 
     def run_recall_election(
         self,
@@ -541,7 +543,7 @@ class Polity:
             `RoleUnfilled` if it does not exist.
         """
         forget = partial(self._backend.forget, retry=wait, reason=user_reason(reason))
-        return self._start(Purpose.FORGET, forget, role, timeout_s)
+        return self._start(Purpose.FORGET, forget, role, timeout_s, queues=not wait)
 
     def query_log(
         self, role: str, *, limit: int = TENURES, timeout_s: float = DEFAULT_TIMEOUT_S
@@ -552,8 +554,8 @@ class Polity:
         """
         if not isinstance(limit, int):
             raise BadInput(f"limit must be a whole number, not {limit!r}")
-        with self._session() as session:
-            log = session.tenures(role, limit=limit, fills_gaps=True, deadline=Deadline(timeout_s))
+        with self._query(timeout_s) as (session, deadline):
+            log = session.tenures(role, limit=limit, fills_gaps=True, deadline=deadline)
         return [entry._replace(reason=split_requester(entry.reason)[0]) for entry in log]
 
     def query_role(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> str | None:
@@ -563,8 +565,8 @@ class Polity:
 
     def tenure(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> Tenure:
         """Ask a quorum for the current holder and term of `role`. Use the term as a fencing token."""
-        with self._session() as session:
-            _, outcome = session.who_is_meant(role, deadline=Deadline(timeout_s))
+        with self._query(timeout_s) as (session, deadline):
+            _, outcome = session.who_is_meant(role, deadline=deadline)
             error = error_of((Purpose.QUERY, role), outcome, session.voter_list())
         if error is not None:
             raise error
@@ -576,8 +578,8 @@ class Polity:
 
         A quorum confirms each tenure, but the result is not an atomic snapshot.
         """
-        with self._session() as session:
-            tenures = session.holders(deadline=Deadline(timeout_s))
+        with self._query(timeout_s) as (session, deadline):
+            tenures = session.holders(deadline=deadline)
         return roles_in(tenures)
 
     def waiters(self, role: str, *, timeout_s: float = DEFAULT_TIMEOUT_S) -> list[str]:
@@ -585,8 +587,7 @@ class Polity:
 
         A waiting process that was killed can stay in the list for up to 90 seconds.
         """
-        deadline = Deadline(timeout_s)
-        with self._session() as session:
+        with self._query(timeout_s) as (session, deadline):
             name = session.name_of(check_role(role), deadline=deadline)
             view = read_queue_view(session, name, deadline)
         if name not in view.queues:
@@ -743,6 +744,11 @@ class Polity:
                 if session.rolled_back:
                     self.log.warning("%s", rollback_advice(session.rolled_back))
 
+    @contextmanager
+    def _query(self, timeout_s: float) -> Iterator[tuple[Session, Deadline]]:
+        with ADMISSION.turn(timeout_s, self._closed) as left_s, self._session() as session:
+            yield session, Deadline(left_s)
+
     def _start(
         self,
         purpose: Purpose,
@@ -750,10 +756,13 @@ class Polity:
         role: str,
         timeout_s: float,
         options: SessionOptions = DEFAULT_OPTIONS,
+        *,
+        queues: bool = False,
     ) -> Election:
         """Run `operation(session, role, deadline=...)` in a new thread.
 
-        By default it does not wait for a slow agent, because the caller may be handing its role over.
+        By default it waits neither for a slow agent nor for other operations, because the caller may be
+        handing its role over.
         """
         check_for_fork()
         election = Election()
@@ -762,9 +771,12 @@ class Polity:
 
         @library_errors()
         def run() -> Tenure:
+            turn = ADMISSION.turn(timeout_s, election._abort) if queues else nullcontext(timeout_s)
             try:
-                with self._session(election._abort, options) as session:
-                    deadline = Deadline(timeout_s)
+                with turn as left_s, self._session(election._abort, options) as session:
+                    if left_s < timeout_s and election.aborted:
+                        raise ElectionAborted("aborted before its turn", may_take_effect=False)
+                    deadline = Deadline(left_s)
                     outcome = operation(session, role, deadline=deadline)
                     if other := session.meant_instead(role, outcome, deadline):
                         outcome = operation(session, other, deadline=deadline)
