@@ -19,7 +19,7 @@ from polity_cli.roles.run.slots.cron import current_datetime, is_cronie, times_o
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.system.clock import boottime_s, time
 from polity_cli.system.crontab import CrontabText
-from polity_cli.system.shell import shell_line
+from polity_cli.system.shell import shell_line, shell_word
 
 ADD_AGAIN = "run `polity job add` again; `polity export` shows the current options"
 _CRON_DELAY_S = 45
@@ -126,7 +126,7 @@ def why_undefined(file: JobFile) -> JobProblem:
     """Return why an entry finds no definition."""
     if file.exists():
         return f"{file.path} is damaged", "run `polity job add` again"
-    remove = f"run `polity job remove {file.name}`"
+    remove = f"run `polity job remove {shell_word(file.name)}`"
     former = former_file(file)
     if former is None:
         return "its entry in the crontab has no definition", f"{remove}, or `polity job add` again"
