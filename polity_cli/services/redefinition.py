@@ -73,12 +73,14 @@ def omitted_options(old: StoredOptions, new: StoredOptions, given: Container[str
     return omitted
 
 
-def omission_error(role: str, omitted: list[StoredOption], complete_command: str) -> BadInput:
-    """Return the refusal of a command that has these `omitted_options`."""
+def omission_error(
+    role: str, omitted: list[StoredOption], complete_command: str, cause: str = ""
+) -> BadInput:
+    """Return the refusal of a command that has these `omitted_options`. `cause` ends its message."""
     them = "it" if len(omitted) == 1 else "them"
     return BadInput(
         f"nothing was changed, because this command omits {', '.join(map(str, omitted))}, which {role} has "
-        "on this node",
+        f"on this node{cause}",
         hint=f"to keep {them}, run {complete_command}. To drop {them}, repeat your command with --replace",
     )
 

@@ -1,6 +1,7 @@
 """A repeated `add` drops no option unless it has --replace, and prints what it changes."""
 
 import json
+import os
 import re
 import shlex
 import socket
@@ -13,6 +14,7 @@ from polity_cli.cli.jobs import options as job_options
 from polity_cli.cli.jobs.add import add as job_add
 from polity_cli.cli.services import add as service_add
 from polity_cli.jobs import admission as job_admission
+from polity_cli.roles.run.slots import time_zone
 from polity_cli.services.units.resources.addresses import NetworkInterfaces
 from tests.setup.paper_node import paper_node
 
@@ -275,6 +277,18 @@ def test_a_job_keeps_its_time_zone_if_the_machine_gets_another(node, monkeypatch
     assert differences(node, f"{BACKUP} true") == []
     monkeypatch.setattr(job_options, "zone_name", lambda: "Asia/Tokyo")
     assert "omits --time-zone Europe/Berlin" in refusal(node, f"{BACKUP} true")[0]
+
+
+@pytest.mark.parametrize(
+    ("set_at", "cause"), [(1, "is Asia/Tokyo"), (2**32, "was set to Asia/Tokyo after the job was added")]
+)
+def test_the_refusal_says_whether_the_machines_zone_has_changed(node, monkeypatch, tmp_path, set_at, cause):
+    monkeypatch.setattr(job_options, "zone_name", lambda: "Asia/Tokyo")
+    add(node, f"{BACKUP} --time-zone Europe/Berlin true")
+    (zone_file := tmp_path / "localtime").touch()
+    os.utime(zone_file, (set_at, set_at))
+    monkeypatch.setattr(time_zone, "ZONE_FILE", str(zone_file))
+    assert f"this machine's time zone {cause}" in refusal(node, f"{BACKUP} true")[0]
 
 
 def test_the_commands_of_the_readme_and_the_job_guide_can_be_run_in_order(node, monkeypatch):

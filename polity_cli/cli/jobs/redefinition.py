@@ -6,7 +6,9 @@ from polity_cli.cli.common.typed_command import TypedOption, command_line, typed
 from polity_cli.errors import BadInput
 from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition, variables_in
+from polity_cli.jobs.schedulers.names import name_of
 from polity_cli.jobs.schedulers.scheduler import Scheduler
+from polity_cli.roles.run.slots.time_zone import is_zone_newer_than
 from polity_cli.services.redefinition import StoredOption, omission_error, omitted_options
 
 _KEPT_OPTIONS = {"--cron-environment", "--cron-umask"}
@@ -28,7 +30,16 @@ def check_nothing_omitted(scheduler: Scheduler, new: JobDefinition, typed_argv: 
     typed = typed_options()
     given = _given_options(typed) | scheduler.implied_options
     if omitted := omitted_options(stored_options(old), stored_options(new), given):
-        raise _refusal(old, typed, omitted, typed_argv)
+        omits_zone = any(option.name == "--time-zone" for option in omitted)
+        cause = _zone_cause(scheduler, new) if omits_zone else ""
+        raise _refusal(old, typed, omitted, typed_argv, cause)
+
+
+def _zone_cause(scheduler: Scheduler, new: JobDefinition) -> str:
+    """Explain the job's --time-zone, which the user may never have typed."""
+    if is_zone_newer_than(scheduler.definition_path(name_of(new.role))):
+        return f"; this machine's time zone was set to {new.schedule.zone} after the job was added"
+    return f"; this machine's time zone is {new.schedule.zone}"
 
 
 def _given_options(typed: Sequence[TypedOption]) -> set[str]:
@@ -44,7 +55,11 @@ def _given_options(typed: Sequence[TypedOption]) -> set[str]:
 
 
 def _refusal(
-    old: JobDefinition, typed: Sequence[TypedOption], omitted: list[StoredOption], argv: Sequence[str]
+    old: JobDefinition,
+    typed: Sequence[TypedOption],
+    omitted: list[StoredOption],
+    argv: Sequence[str],
+    cause: str,
 ) -> BadInput:
     variables = variables_in(option.value or "" for option in typed if option.name == "--env")
     changed = [name for name, value in variables.items() if old.variables.get(name) != value]
@@ -60,4 +75,4 @@ def _refusal(
     complete = f"`{command_line('job add', [old.role], [*options, *map(str, omitted)], argv)}`"
     if changed:
         complete += f", with your value of {', '.join(changed)}"
-    return omission_error(old.role, omitted, complete)
+    return omission_error(old.role, omitted, complete, cause)

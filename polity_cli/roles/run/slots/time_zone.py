@@ -33,6 +33,13 @@ def zone_name() -> str:
     return name if name and name not in UTC_NAMES else _name_of_copy(content)
 
 
+def is_zone_newer_than(path: str) -> bool:
+    """Return whether the machine's time zone was set after the file at `path` was written."""
+    with suppress(OSError):
+        return os.lstat(ZONE_FILE).st_mtime > os.path.getmtime(path)
+    return False
+
+
 def _name_in(path: str) -> str:
     return path.partition("/zoneinfo/")[2].removeprefix("posix/").removeprefix("right/")
 
