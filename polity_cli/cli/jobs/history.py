@@ -1,7 +1,7 @@
 """Implements `polity job history`, which lists the runs that the nodes have recorded."""
 
 from collections.abc import Mapping
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from time import localtime, strftime
 
 import click
@@ -19,6 +19,7 @@ from polity_cli.jobs.results.logs import last_lines
 from polity_cli.monitoring.status.node_problems import duration
 from polity_cli.system.clock import DAY_S, time, utc
 
+_STARTED = RunState.RUNNING, RunState.DONE, RunState.FAILED, RunState.INTERRUPTED
 _HEADINGS = "TIME", "JOB", "NODE", "DURATION", "RESULT"
 _MAX_DAYS = 31
 """Each scheduled time of the period is computed, so a longer one could take very long."""
@@ -58,7 +59,8 @@ def history(
 
     Consecutive runs with the same node and result share a line, which shows their longest duration. A failure
     shows its last line of output, if you may read that. A scheduled time without a run is shown as "missed"
-    if it is certain that no node ran the job, and otherwise as "no record".
+    if it is certain that no node ran the job, and otherwise as "no record". It appears after five minutes or
+    the job's --start-within, because the run may start late.
     """
     with open_invocation("job history", Options(as_json=as_json, location=location)) as invocation:
         role = None if role is None else check_role(role)
@@ -128,7 +130,8 @@ def _row(line: HistoryLine, cause: str | None) -> tuple[str, ...]:
         kind = "manual " if run.is_manual else ""
         until = _time(run.begun_at, known_day=date.fromtimestamp(line.first.begun_at))
         each = "with" if run.state is RunState.NO_RECORD else "all"
-        result = f"{line.runs} {kind}runs until {until}, {each} {result}"
+        noun = "runs" if run.state in _STARTED else "scheduled times"
+        result = f"{line.runs} {kind}{noun} until {until}, {each} {result}"
     elif run.is_manual:
         result = f"manual run, {result}"
     if run.attempt > 1 and not run.is_manual:
@@ -137,6 +140,17 @@ def _row(line: HistoryLine, cause: str | None) -> tuple[str, ...]:
     took = "-" if took_s is None else f"{took_s:.1f} s" if took_s < 0.95 else duration(took_s)
     result = ": ".join(filter(None, (result, run.reason, cause)))
     return _time(line.first.begun_at), line.role, run.node or "-", took, result
+
+
+def parse_time(text: str) -> float:
+    """Return the Unix time of an ISO time, or of a time as the history shows it. Raises ValueError."""
+    *day_words, clock = text.split() or [""]
+    today = date.fromtimestamp(time())
+    days = {"": today, "yest.": today - timedelta(days=1)}
+    days |= {f"{(day := today - timedelta(days=ago)):%b %d}": day for ago in range(366, -1, -1)}
+    if ":" in clock[:3] and (named := days.get(" ".join(day_words))):
+        text = f"{named} {clock:0>5}"
+    return datetime.fromisoformat(text).timestamp()
 
 
 def _time(at: float, known_day: date | None = None) -> str:

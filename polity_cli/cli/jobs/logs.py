@@ -2,7 +2,6 @@
 
 import re
 from collections.abc import Sequence
-from datetime import datetime
 
 import click
 
@@ -14,7 +13,7 @@ from polity_cli.cli.common.options import (
     with_options,
 )
 from polity_cli.cli.common.terminal import printable
-from polity_cli.cli.jobs.history import incomplete_error
+from polity_cli.cli.jobs.history import incomplete_error, parse_time
 from polity_cli.core.consensus.tenure import check_role
 from polity_cli.errors import RoleUnfilled, Unfit
 from polity_cli.jobs.results.history import History
@@ -36,9 +35,9 @@ _SHOWN_FAILURES = 5
 
 def _scheduled_time(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
     try:
-        return None if text is None else slot_at(int(datetime.fromisoformat(text).timestamp()))
+        return None if text is None else slot_at(int(parse_time(text)))
     except ValueError, OverflowError:
-        raise click.BadParameter("use a date and a time, such as '2026-11-24 03:00'") from None
+        raise click.BadParameter("use a time such as 03:00, 'yest. 03:00' or '2026-11-24 03:00'") from None
 
 
 @click.command(

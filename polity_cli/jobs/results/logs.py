@@ -39,7 +39,8 @@ _WHY_MISSING = {
     OutputState.PRIVATE: "the output is private: run this command on {node}, as the user who added the job",
     OutputState.NOT_KEPT: "{node} has not kept this output{try_journal}",
     OutputState.NOT_ADDED: (
-        "the job was not added with `polity job add` on {node}: check cron's mail or the journal there"
+        "{node} has no such job, because it was removed there, or is not from `polity job add`: check cron's "
+        "mail or the journal there"
     ),
     OutputState.UNREADABLE: (
         "`polity agent` on {node} cannot read the output: run this command as root there"

@@ -214,6 +214,19 @@ def test_the_next_run_shows_that_a_time_was_missed_even_without_a_quorum(nodes):
     assert [run["state"] for run in listed] == ["no_record", "missed", "done"]
 
 
+def test_runs_on_a_node_that_kept_no_records_are_shown_as_such(nodes):
+    n1, n2, n3 = nodes
+    line, due_at = an_hour_ago()
+    for node in (n1, n2):
+        store_job(node, "upgraded", line=line)
+    record_schedule(n1, "upgraded", line, due_at - 2 * 86_400 - 60)
+    for days in (2, 1):
+        n2.polity("run", "upgraded", "--slot-id", slot_at(due_at - days * 86_400), "--", "true")
+    start_as_cron(n2, "upgraded")
+    listed = answer(n3, "history", "upgraded", "--since", "7d")["runs"]
+    assert [(run["state"], run["count"]) for run in listed] == [("no_record", 2), ("done", 1)]
+
+
 def test_a_job_runs_although_its_history_cannot_be_written(nodes):
     n1, _, _ = nodes
     store_job(n1, "blind", "touch ~/ran")
