@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from polity_cli.cli.jobs.from_cron import from_cron
 from polity_cli.core.config.settings import load
 from polity_cli.doctor import jobs as doctor
 from polity_cli.errors import Unfit
@@ -165,6 +166,15 @@ def test_after_a_new_host_name_the_reported_command_repairs_the_job(monkeypatch,
     assert [finding for finding in doctor.check_jobs() if command in "".join(map(str, finding))]
     subprocess.run(command, shell=True, check=True)
     assert failures()["poller"] == ""
+
+
+def test_cron_mails_about_a_missing_definition_only_while_the_entry_exists(home):
+    add()
+    shutil.rmtree(JobFile("poller").folder)
+    with pytest.raises(Unfit, match="has no definition"):
+        from_cron.callback("poller", None)
+    (home / "crontab").write_text("")
+    assert from_cron.callback("poller", None) == 0
 
 
 def test_an_entry_without_a_definition_is_reported_and_can_be_removed(home):

@@ -33,7 +33,6 @@ ONLY_COMMANDS = {
     "core/client/local.py:open_ledger": "for --cached",
     "core/consensus/endings.py": "the reasons in a role's log are protocol",
     "core/operations/user_reasons.py": "the reasons in a role's log are protocol",
-    "core/consensus/history.py:": "the reasons in a role's log are protocol",
     "…automatically, add --take-over": "only `polity elect` asks for this hint",
     "core/client/setup_hints.py:missing_voters_hint": "an option of `polity agent`",
     "services/maintenance/wording.py:": "the holder that a drain waits for may be a command",

@@ -13,7 +13,9 @@ from polity_cli.jobs.definitions.definition import JobDefinition
 from polity_cli.jobs.running import program
 from polity_cli.jobs.schedulers.choice import CRONTAB, StoredJob
 from polity_cli.jobs.schedulers.cron.checks import why_undefined
+from polity_cli.jobs.schedulers.cron.cron_entries import lines_by_name
 from polity_cli.jobs.schedulers.cron.job_file import JobFile
+from polity_cli.system.crontab import CrontabText, read_crontab
 from polity_cli.system.shell import shell_word
 
 
@@ -24,6 +26,8 @@ def from_cron(name: str, report: str | None) -> int:
     """Run a job from its entry in a crontab. Entries survive upgrades, so the arguments must not change."""
     file = JobFile(name)
     job = file.definition()
+    if job is None and report is None and _has_no_entry(name):
+        return 0  # it was removed just after cron had started it
     if job is None:
         problem, hint = why_undefined(file)
         raise Unfit(f"the job {name} cannot start, because {problem}", hint=hint)
@@ -35,6 +39,13 @@ def from_cron(name: str, report: str | None) -> int:
     if report:
         return runner.run_and_forward()
     return _run_for_mail(runner, job) if runner.is_due else 0
+
+
+def _has_no_entry(name: str) -> bool:
+    try:
+        return name not in lines_by_name(CrontabText(read_crontab()))
+    except Unfit:
+        return False
 
 
 def _command_of(job: JobDefinition) -> tuple[str, ...]:

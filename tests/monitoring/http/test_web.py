@@ -289,7 +289,7 @@ def clock_time(browser, iso, length):
 def test_the_page_dates_its_data_by_the_agents_clock(show):
     asked = "2026-12-01T12:34:56Z"
     browser = show(outcome="no_quorum", work=None, asked=asked, confirmed=AT)
-    assert texts(browser, "#seen")[0].endswith(clock_time(browser, asked, 8))
+    assert f"{clock_time(browser, asked, 8)} · time zone" in texts(browser, "#seen")[0]
     browser.run("window.fetch = () => Promise.reject(new Error())")
     browser.wait_for(f"{HEADLINE} == 'n1 is not responding.'")
     roles = texts(browser, "#detail")[0].partition("The roles below are as they were at")[2]

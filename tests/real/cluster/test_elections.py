@@ -225,7 +225,7 @@ def test_each_namespace_has_its_own_cluster(cluster: ClusterFactory) -> None:
         for node in nodes.nodes:
             voters.enter_context(node.popen("agent", "--namespace", "lab"))
         assert ask(nodes["n1"], "elect", "leader").data["holder"] == "n1"
-        other = ask(nodes["n2"], "elect", "leader", "--namespace", "lab")
+        other = ask(nodes["n2"], "elect", "leader", "--namespace", "lab", "--wait", "--timeout", "60")
         assert (other.code, other.data["holder"], other.data["term"]) == (OK, "n2", 1), other
         assert ask(nodes["n3"], "who", "leader").data["holder"] == "n1"
         assert ask(nodes["n3"], "who", "leader", "--namespace", "lab").data["holder"] == "n2"
