@@ -84,7 +84,8 @@ def test_the_hint_of_the_status_repeats_a_job_from_a_crontab(nodes: DevCluster, 
     job = ("--slot", _hours_ago(1), "--", role, "false")
     assert _from_cron(n2, *job, ago=timedelta(days=days)).returncode == 1
     problems = json.loads(run(n1, "status", "--json", code=3)[0])["work"]["problems"]
-    (hint,) = [problem["hint"] for problem in problems if problem["role"] == role]
+    kind = "missed" if days else "failed"
+    (hint,) = [problem["hint"] for problem in problems if (problem["role"], problem["kind"]) == (role, kind)]
     words, node = re.search(r"`polity run (.+?)` as \w+ on (\w+)", hint).groups()
     assert _from_cron(nodes[node], *shlex.split(words.replace("COMMAND", "echo ran"))).stdout == "ran\n"
     assert "exited with status 0" in run(n1, "slots", "--", role, code=0)[0].splitlines()[-1]

@@ -105,10 +105,10 @@ MENTIONS = {
 
 NOT_IN_TABLE = {
     "watch",
-    *(f"job {name}" for name in ("add", "logs", "remove", "run", "supervise")),
+    *(f"job {name}" for name in ("add", "history", "logs", "remove", "run")),
     *(f"service {name}" for name in ("accept-loss", "reload")),
 }
-"""`watch` never exits, and the others act on the systemd units of their machine."""
+"""`watch` never exits, `job history` ignores roles, and the others act on their own machine."""
 
 ALWAYS_TESTED = "elected", "lock", "service", "paused"
 """Each state takes about half a minute, so only a release tests the others."""
