@@ -48,7 +48,7 @@ def timeline(
     left out unless they were due before `overdue_at`.
     """
     runs = [run for run in attempts if run.state is not RunState.SKIPPED]
-    # A manual run is a further attempt, or takes the slot that the scheduler has missed.
+    # A manual run is another attempt, or takes the slot that the scheduler has missed.
     explained = {run.slot for run in runs if not run.is_manual or _is_on_time(run, due)}
     used = {run.previous for run in runs} - {run.slot for run in runs if run.attempt == 1}
     skips = defaultdict[str, list[AttemptRecord]](list)
