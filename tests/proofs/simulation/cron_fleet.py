@@ -1,20 +1,24 @@
-"""`polity elect --take-over` from cron on every node of a simulated cluster of any size.
+"""One cron line on every node of a simulated cluster of any size: an election, or a job.
 
 Five nodes vote, and the others are spares. The election, the choice between the agent and Serf, the agent's
-routing and the voters' rules are the shipped code. These limits are modelled:
+routing, the voters' queues and their rules are the shipped code. These limits are modelled:
 
-- Each node handles one message at a time, and the first message from a peer also needs a TLS handshake.
+- A voter has one processor, which also does the TLS handshakes. Those can time out (`busy_voter.py`).
 - Serf forwards 20 queries a second in the whole cluster.
 - A voter relays an announcement to one spare after another.
 
-The commands themselves take no time, no message is lost, and connections are never evicted.
+The commands themselves take no time, no message is lost, and connections are never evicted. The *load* is the
+number of nodes times a voter's time for one message, in seconds.
 """
 
 import random
 import re
 import tempfile
-from collections import Counter, defaultdict
+import threading
+from collections import Counter
+from contextlib import closing, contextmanager
 from functools import partial
+from itertools import product
 from math import inf
 from typing import NamedTuple
 
@@ -24,6 +28,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import SessionOptions
 from polity_cli.core.config.duration import TAKE_OVER_TIMEOUT_S
 from polity_cli.core.consensus.messages import AskEnd
+from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.steps import run_election
 from polity_cli.core.election.take_over import TakeOver
@@ -34,22 +39,40 @@ from polity_cli.core.transport.serf_fallback import SerfFallback
 from polity_cli.core.transport.spares import cluster_label
 from polity_cli.core.voter import handler
 from polity_cli.errors import PolityError
-from polity_cli.system.clock import Deadline
+from polity_cli.roles.run import run_locks
+from polity_cli.roles.run.frontend import Frontend
+from polity_cli.roles.run.lifecycle import Run
+from polity_cli.roles.run.slots.cron import slot_at
+from polity_cli.roles.run.spec import CommandSpec, RunSpec, Slot
+from polity_cli.roles.run.work import Ended, RunWork
+from polity_cli.system.clock import Deadline, time
+from tests.proofs.simulation.busy_voter import HANDSHAKE_MESSAGES, BusyVoter
 from tests.proofs.simulation.runs.process import Process, current
 from tests.proofs.simulation.take_over import ROLE, ProcessPort, ProcessStop
+from tests.proofs.simulator import agent
 from tests.proofs.simulator.agent import TimedAgent
 from tests.proofs.simulator.cluster import node_names
+from tests.proofs.simulator.elections import keep_time_of_day
 from tests.proofs.simulator.faults import Route, Way
 from tests.proofs.simulator.network import DETECTION_S, SimNet
 from tests.proofs.simulator.ports import SimLink, _BothWays
 from tests.proofs.simulator.sessions import SessionCluster, _Agent
 from tests.proofs.simulator.voter_lists import MAJORITY
+from tests.real.cluster.commands import NO, OK
 
 SITUATIONS = HELD, VACANT, DEAD_HOLDER = "held role", "vacant role", "dead holder"
+"""For `polity elect --take-over`."""
+LEASE_SITUATIONS = RENEWED_LEASE, EXPIRED_LEASE, IDLE_HOLDER = "renewed lease", "expired lease", "idle holder"
+"""For `polity elect --lease`. A lease expires because its holder is dead, or is alive but no longer asks."""
+JOB = "job"
+ALL_SITUATIONS = *SITUATIONS, *LEASE_SITUATIONS, JOB
 VOTERS = node_names(5)
-SERVICE_S, HANDSHAKE_S = 0.001, 0.002
-"""The CPU time of a real voter for a message, and for a new connection, in a cluster of 40 nodes."""
+SERVICE_S = 0.001
+"""The CPU time of a real voter for a message, in a cluster of 40 nodes."""
 QUERIES_PER_S = 20
+LEASE_S = 90
+MINUTE_S = 60
+_JOB_S = 1.0
 
 
 class CronResult(NamedTuple):
@@ -62,20 +85,27 @@ class CronResult(NamedTuple):
     """How many messages the busiest voter has received."""
     queries: int
 
+    @property
+    def winners(self):
+        return self.exit_codes[OK]
 
-class _Fleet(SessionCluster):
+    @property
+    def errors(self):
+        return self.exit_codes.total() - self.winners - self.exit_codes[NO]
+
+
+class Fleet(SessionCluster):
     agent_type = TimedAgent
 
     def __init__(self, size, patch, folder, seed, slowdown):
         super().__init__(size, patch, folder)
         self.chance = random.Random(seed)
         self.nodes = node_names(size)
-        self._slowdown = slowdown
         self._answer = handler.answer
-        self._busy_until_s = defaultdict(float)
+        self.busy_voters = {node: BusyVoter(self, node, slowdown * SERVICE_S, patch) for node in VOTERS}
         self._serf_busy_until_s = 0.0
         self._polled = {}
-        self._connections, self._relayed = set(), set()
+        self._relayed = set()
         self._messages, self._queries = Counter(), 0
         label = cluster_label(self.enter(self.record_of(VOTERS, rule=MAJORITY), *self.nodes))
         self._members = tuple(node._replace(auto=label) for node in super().members())
@@ -84,6 +114,25 @@ class _Fleet(SessionCluster):
         patch.setattr(Client.dialer, "network", lambda _, serf, agent: _Port(self, serf.node).network())
         patch.setattr(Client.dialer, "ask_agents", self._ask_agents)
         patch.setattr(_Agent, "members_filtered", lambda _, name: self._filtered(name))
+        patch.setattr(agent, "_RESET_AFTER_S", 10 * MINUTE_S)  # nothing is lost, so a link keeps waiting
+        patch.setattr(run_locks, "_node_socket", partial(_own_socket, run_locks._node_socket, folder))
+        patch.setenv("CRON_TZ", "UTC")
+        keep_time_of_day(self, patch)
+
+    def sleep(self, seconds):
+        if isinstance(threading.current_thread(), Process):
+            current().sleep(seconds)
+        else:
+            super().sleep(seconds)
+
+    def _wait(self, stop, timeout_s=inf):
+        self.sleep(max(timeout_s, 1e-6))
+        return False
+
+    def open_connections(self):
+        """Open the connections that a run of cron leaves behind for 70 seconds."""
+        for voter, node in product(self.busy_voters.values(), self.nodes):
+            voter.assume_open(node)
 
     def voters(self):
         return VOTERS
@@ -106,25 +155,31 @@ class _Fleet(SessionCluster):
     post = SimNet.post
 
     def deliver(self, parcel):
-        """Let a request wait until its node has handled the earlier ones."""
-        if parcel.way is Way.ANSWER:
+        """Let a request to a voter wait for its connection, and then for the earlier messages."""
+        voter = self.busy_voters.get(parcel.target)
+        if parcel.way is Way.ANSWER or voter is None:
             super().deliver(parcel)
-        else:
-            connection = parcel.source if parcel.route is Route.DIRECT else None
-            self.call_at(self._enqueue(parcel.target, connection), super().deliver, parcel)
+        elif self.is_up(parcel.target):
+            self._messages[parcel.target] += 1
+            if parcel.route is Route.SERF:
+                self.call_at(voter.work(), super().deliver, parcel)
+                return
+            at_s, is_open = voter.connect(parcel.source) if parcel.source != parcel.target else (0, True)
+            reply = partial(self._reply, parcel)
+            self.at(at_s, *((voter.ask, parcel.data, reply) if is_open else (reply, None)))
 
-    def _enqueue(self, node, connection):
-        """Count a message to `node`, and return when it will have been handled."""
-        self._messages[node] += 1
-        is_new = connection is not None and (node, connection) not in self._connections
-        self._connections.add((node, connection))
-        cost_s = self._slowdown * (SERVICE_S + HANDSHAKE_S if is_new else SERVICE_S)
-        self._busy_until_s[node] = max(self.now_s, self._busy_until_s[node]) + cost_s
-        return self._busy_until_s[node]
+    def _reply(self, parcel, data):
+        if parcel.way is Way.ASK:
+            caller = parcel.caller
+            self.post(Way.ANSWER, caller, parcel.number, parcel.target, caller.home, data, Route.DIRECT)
 
     def _ask_agents(self, settings, serf, agent, nodes, message, deadline):
         """Charge for questions, which have their own connections. A dead host stays silent to the end."""
-        done_s = [self._enqueue(it, (serf.node, "questions")) if self.is_up(it) else inf for it in nodes]
+        done_s = [self.now_s if self.is_up(node) else inf for node in nodes]
+        for node in self.busy_voters.keys() & set(nodes):
+            self._messages[node] += 1
+            self.busy_voters[node].connect((serf.node, "questions"))
+            done_s.append(self.busy_voters[node].work())
         current().sleep_until(min(deadline.at_s, max(done_s, default=self.now_s)))
         return iter(())
 
@@ -142,9 +197,10 @@ class _Fleet(SessionCluster):
             send(node)
         if data not in self._relayed:
             self._relayed.add(data)
-            # The announcement and then the request to relay it each wait in the voter's queue.
-            start_s = self.now_s + 2 * max(0.0, self._busy_until_s[VOTERS[0]] - self.now_s)
-            pause_s = _CONNECT_PAUSE_S + self._slowdown * HANDSHAKE_S
+            # The event loop relays it at once, but shares the processor with the handshakes.
+            voter = self.busy_voters[VOTERS[0]]
+            start_s = voter.work(0)
+            pause_s = _CONNECT_PAUSE_S + voter.service_s * HANDSHAKE_MESSAGES
             for turn, node in enumerate(self.nodes[len(VOTERS) :]):
                 self.at(start_s + turn * pause_s, send, node)
 
@@ -152,19 +208,25 @@ class _Fleet(SessionCluster):
         """Return the part of Serf's statistics that shows its load."""
         return {"serf": {"query_queue": max(0.0, self._serf_busy_until_s - self.now_s) * QUERIES_PER_S}}
 
-    def run_cron(self, nodes, spread_s):
-        """Start the line on these nodes within `spread_s`, and let a minute pass."""
+    def run_cron(self, nodes, line, spread_s=0.0):
+        """Call `line` with each node's name within `spread_s` of a full minute, and let that minute pass."""
+        self.sleep(-self.now_s % MINUTE_S)
         started_s, exits = self.now_s, []
         self._messages, self._queries = Counter(), 0
 
         def command(node):
             current().sleep(self.chance.uniform(0, spread_s))
-            exits.append((self._elect(node), self.now_s - started_s))
+            try:
+                code = line(node)
+            except PolityError as error:
+                code = error.exit_code
+            exits.append((code, self.now_s - started_s))
 
         for node in self.chance.sample(nodes, len(nodes)):
             Process(self, node, node, partial(command, node))
-        self.sleep(60)
-        assert len(exits) == len(nodes), "a command is still running at the next run of cron"
+        self.sleep(MINUTE_S - 1)
+        self.run(started_s + 2 * MINUTE_S, done=lambda: len(exits) == len(nodes))  # a job waits for a minute
+        assert len(exits) == len(nodes), "a command has outlasted its time limit"
         return CronResult(
             Counter(code for code, _ in exits),
             min((after_s for code, after_s in exits if code == 0), default=inf),
@@ -173,17 +235,33 @@ class _Fleet(SessionCluster):
             self._queries,
         )
 
-    def _elect(self, node):
-        """Return the exit code of `polity elect ROLE --take-over`."""
-        try:
-            with self.client(node).session(
-                ProcessStop(), options=SessionOptions(waits_for_agent=True)
-            ) as session:
-                deadline = Deadline(TAKE_OVER_TIMEOUT_S)
-                result = run_election(session, ElectionRequest(ROLE), deadline, TakeOver(session))
-        except PolityError as error:
-            return error.exit_code
-        return 0 if result.error is None else result.error.exit_code
+    def elect(self, node, lease_s=0):
+        """Return the exit code of `polity elect ROLE`, with `--lease` or else with `--take-over`."""
+        options = SessionOptions(waits_for_agent=True)
+        with self.client(node).session(ProcessStop(), options=options) as session:
+            rules = LeasedElection(session, ROLE, lease_s) if lease_s else TakeOver(session)
+            result = run_election(session, ElectionRequest(ROLE), Deadline(TAKE_OVER_TIMEOUT_S), rules)
+        return OK if result.error is None else result.error.exit_code
+
+    def run_job(self, node):
+        """Run this minute's slot of a job that takes a second. Raises RoleTaken if another node does."""
+        slot = Slot(slot_at(int(time()) // MINUTE_S * MINUTE_S), "* * * * *")
+        spec = RunSpec(ROLE, CommandSpec(("job",), ()), slot=slot)
+        spec = spec._replace(wait=True, wait_for_s=MINUTE_S, takes_over=True)  # as in `polity job add`
+        with self.client(node) as client, closing(Run(spec, RunWork(), client, Frontend())) as run:
+            try:
+                held = run.acquire()
+            except PolityError:
+                run.abandon()
+                raise
+            self.sleep(_JOB_S)
+            run.release(held, Ended(0))
+        return OK
+
+
+def _own_socket(shipped, folder, namespace, node, role, agent):
+    """The names of a run's sockets are shared by the whole machine, which may run other simulations."""
+    return shipped(namespace, node, role, folder)
 
 
 class _Port(ProcessPort):
@@ -205,16 +283,44 @@ class _Port(ProcessPort):
             self.waiting.wake()
 
 
-def simulate(situation, size, *, seed=0, spread_s=0.0, slowdown=1):
-    """Run the line once, without open connections. `slowdown` multiplies the voters' service times."""
+@contextmanager
+def new_fleet(size, *, seed=0, slowdown=1):
+    """Yield a cluster. `slowdown` multiplies the voters' service times."""
     with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as folder:
-        fleet = _Fleet(size, patch, folder, seed, slowdown)
-        holder = fleet.nodes[-1]
-        if situation != VACANT:
-            assert fleet.run_cron([holder], 0).exit_codes == {0: 1}
-        if situation == DEAD_HOLDER:
-            fleet.cut_power(holder)
-        return fleet.run_cron([node for node in fleet.nodes if fleet.is_up(node)], spread_s)
+        fleet = Fleet(size, patch, folder, seed, slowdown)
+        try:
+            yield fleet
+        finally:
+            for voter in fleet.busy_voters.values():
+                voter.process.kill()
+
+
+def arrange(fleet, situation):
+    """Bring the situation about, with the last node as the holder. Returns the nodes that ask, and how."""
+    holder = fleet.nodes[-1]
+    line = partial(fleet.elect, lease_s=LEASE_S if situation in LEASE_SITUATIONS else 0)
+    if situation == JOB:
+        line = fleet.run_job
+    if situation != VACANT:
+        assert fleet.run_cron([holder], line).exit_codes == {OK: 1}
+    if situation in (DEAD_HOLDER, EXPIRED_LEASE):
+        fleet.cut_power(holder)
+    if situation in (EXPIRED_LEASE, IDLE_HOLDER):
+        fleet.sleep(LEASE_S)
+    return fleet.nodes[:-1] if situation in (DEAD_HOLDER, EXPIRED_LEASE, IDLE_HOLDER) else fleet.nodes, line
+
+
+def simulate(situation, size, *, seed=0, spread_s=0.0, slowdown=1, is_connected=False):
+    """Run the line once. Unless the nodes are connected to the voters, each first needs a handshake."""
+    with new_fleet(size, seed=seed, slowdown=slowdown) as fleet:
+        nodes, line = arrange(fleet, situation)
+        if is_connected:
+            fleet.open_connections()
+        return fleet.run_cron(nodes, line, spread_s)
+
+
+def slowdown_for(load_s, size):
+    return load_s / size / SERVICE_S
 
 
 def message_budget(size):
