@@ -22,6 +22,8 @@ HEARTBEAT_S = 0.06
 """How often the agent sends a heartbeat to a waiting process."""
 QUERY_AFTER_S = 0.25
 """A holder waits this long for a silent agent, which may hang."""
+LONGEST_QUEUE_S = 4.0
+"""A busy voter drops a read that has waited this long: a second before its sender would consider it hung."""
 _SEND_TIMEOUT_S = 1.0
 """The agent is considered hung if it does not read a full socket for this long."""
 _PROOF_TIMEOUT_S = 2.0

@@ -5,7 +5,8 @@ as a Serf query if the agent reports that it cannot reach a majority, or cannot 
 have not replied yet (`exchange/silence.py`), or if the agent itself does not respond (`slow_agent.py`).
 Voters can safely handle a message twice, so either reply may arrive first.
 
-A voter that is only slow gets neither a query nor a retry, because it already has the message.
+A voter that is only slow gets neither a query nor a retry, because it already has the message. If it drops the
+message from a long queue (`exchange/answering.py`), it alone gets the message again.
 
 A query starts the unfiltered handlers of each node that it reaches. Once a quorum has answered directly, it
 therefore goes only to the missing voters, and not even to those whose agent is known to be stopped.
@@ -36,6 +37,7 @@ from polity_cli.core.transport.access import AgentAddress
 from polity_cli.core.transport.agent_link import (
     ABSENT,
     HEARTBEAT_S,
+    LONGEST_QUEUE_S,
     NOTICE,
     QUERY_AFTER_S,
     AgentLink,
@@ -97,6 +99,8 @@ class _SentRequest:
         self.unreachable: set[str] = set()
         self.absent: set[str] = set()
         self.sent_at_s = now_s
+        self.requeued_at_s: dict[str, float] = {}
+        """When each voter that has dropped the message from its queue was last asked again."""
         self.is_about_many = isinstance(message, _BULK_MESSAGES)
         self.wait_s = max(wait_s, _BULK_QUERY_AFTER_S) if self.is_about_many else wait_s
         if isinstance(message, Renew) and 0 < message.lasts_s <= _SHORT_LEASE_S:
@@ -109,6 +113,11 @@ class _SentRequest:
     def awaited(self) -> set[str]:
         """The nodes whose direct answers are worth waiting for."""
         return set() if self.needs_query else self.silent - self.unreachable
+
+    def has_queued_too_long(self, node: str) -> bool:
+        """Return whether an empty answer from `node` is due to its queue. Other causes show at once."""
+        asked_s = self.requeued_at_s.get(node, self.sent_at_s)
+        return node in self.awaited and monotonic() >= asked_s + LONGEST_QUEUE_S
 
     def fall_back_to_serf(self) -> None:
         """Stop relying on direct answers. They still count if they arrive."""
@@ -286,7 +295,10 @@ class DirectNetwork:
         earlier = [other for other in self._requests.values() if other.message == message]
         awaited = {*other.awaited for other in earlier}
         if awaited and self._link.is_open:
-            self._repeat(message, self._recipients(message, nodes) - awaited, earlier)
+            answered = {*other.answered for other in earlier}
+            # Until a quorum has answered, a second answer is not worth a place in a long queue.
+            skipped = answered if self._is_large_cluster and not self._has_quorum(answered) else set()
+            self._repeat(message, self._recipients(message, nodes) - awaited - skipped, earlier)
             return
         if again and not nodes and (overlooked := self._overlooked_voters()):
             nodes = sorted(self._voters() | overlooked)
@@ -316,6 +328,12 @@ class DirectNetwork:
             request.again = True
         if nodes and (number := self._ask_agent(message, sorted(nodes))) is not None:
             self._add_request(number, message, True, nodes).is_queried = True
+
+    def _requeue(self, request: _SentRequest, node: str) -> None:
+        """Ask a voter again that has dropped the request. The request then has several numbers."""
+        request.requeued_at_s[node] = monotonic()
+        if (number := self._ask_agent(request.message, [node])) is not None:
+            self._requests[number] = request
 
     def _overlooked_voters(self) -> set[str]:
         """Return the voters that may answer, although they lack the tag or Serf shows them as leaving."""
@@ -462,10 +480,13 @@ class DirectNetwork:
                 self._handle_notice(node, msgpack.unpackb(answer) if answer else [])
                 continue
             request = self._requests.get(number)
+            if request is not None and answer == b"" and request.has_queued_too_long(node):
+                self._requeue(request, node)
+                continue
             if request is not None:
                 request.record(node, bool(answer))
                 if not request.silent:
-                    del self._requests[number]
+                    self._requests = {key: it for key, it in self._requests.items() if it is not request}
             if not answer:
                 self._reached.discard(node)
                 continue
@@ -491,7 +512,7 @@ class DirectNetwork:
 
     def _handle_notice(self, overdue: str, finished: list[int]) -> None:
         for number, request in self._requests.items():
-            if request.needs_query:
+            if request.needs_query or (number in finished and request.requeued_at_s):
                 continue
             if overdue in request.silent or number in finished:
                 # The agent sends no heartbeats for answers that it has given up on, so it may fall silent.

@@ -3,8 +3,9 @@
 Messages that arrive during one commit share the next transaction, so the cost per message falls as the load
 rises. The thread is not a `Worker`, because it starts the next commit without waiting for the event loop.
 
-A read request is dropped if its sender must have timed out. A vote is never dropped for its age, because a
-slow voter that stays up to date saves later operations a round trip.
+A read request that has waited too long gets an empty answer, which limits the wait of all later messages. A
+vote is never dropped for its age, because a slow voter that stays up to date saves later operations a round
+trip.
 """
 
 import asyncio
@@ -14,6 +15,7 @@ from queue import Empty, Queue
 from typing import NamedTuple, Protocol
 
 from polity_cli.core.consensus import messages as m
+from polity_cli.core.transport.agent_link import LONGEST_QUEUE_S
 from polity_cli.core.transport.exchange.silence import HUNG_S
 from polity_cli.core.wire import codec
 from polity_cli.core.wire.frames import REPLY_BYTES
@@ -31,6 +33,8 @@ _BATCH_DELAY_S, _MAX_BATCH_DELAY_S = 0.0007, 0.015
 
 A burst usually continues, so a short wait lets more messages share a commit and a packet.
 """
+_DELIVER_EVERY_S = 0.05
+"""The answers to reads share a packet, unless the later ones would delay the first for longer than this."""
 _MAX_QUEUED_BYTES = 32 << 20
 
 type _Reply = Callable[[bytes], object]
@@ -48,8 +52,8 @@ class _ReceivedRequest(NamedTuple):
     """None for an announcement."""
     arrived_s: float
 
-    def is_abandoned(self, now_s: float) -> bool:
-        return now_s > self.arrived_s + HUNG_S and is_read_request(self.message)
+
+type _Answered = tuple[_ReceivedRequest, bytes | None]
 
 
 class BatchVoter(Protocol):
@@ -104,17 +108,39 @@ class VoterThread:
             if not announcements:
                 announcements_due_s = monotonic() + _ANNOUNCEMENT_DELAY_S
             announcements += [request for request in requests if request.reply is None]
-            asked = _drop_abandoned([request for request in requests if request.reply is not None], loop)
-            needs_commit = any(not codec.is_read(request.message) for request in asked)
-            batch = asked
-            if needs_commit or monotonic() >= announcements_due_s or len(announcements) >= self._per_commit:
-                batch = sorted(announcements + asked, key=lambda request: request.arrived_s)
+            asked = [request for request in requests if request.reply is not None]
+            batch = [request for request in asked if not is_read_request(request.message)]
+            if batch or monotonic() >= announcements_due_s or len(announcements) >= self._per_commit:
+                batch = sorted(announcements + batch, key=lambda request: request.arrived_s)
                 announcements = []
-            if batch:
-                answers = self._answer([request.message for request in batch])
-                call_in_loop(loop, _deliver, batch, answers)
+            answers = self._answer([request.message for request in batch]) if batch else []
+            reads = [request for request in asked if is_read_request(request.message)]
+            self._answer_reads(reads, list(zip(batch, answers, strict=True)), loop)
             if len(asked) > 1:
                 sleep(min(_BATCH_DELAY_S * len(asked), _MAX_BATCH_DELAY_S))
+
+    def _answer_reads(
+        self, reads: list[_ReceivedRequest], answered: list[_Answered], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        """Answer or drop each read, and deliver the results together with those in `answered`.
+
+        After a stall of the disk, all reads are old but take little time. They are worth answering until
+        their senders give up. If the reads are slow themselves, their senders must hear from this voter
+        before they take it for hung.
+        """
+        limit_s, deliver_at_s = HUNG_S, monotonic() + _DELIVER_EVERY_S
+        for read in reads:
+            if monotonic() > read.arrived_s + limit_s:
+                logger.debug("dropping a request that was queued for over %g s", limit_s)
+                answered.append((read, None))
+            else:
+                answered.append((read, self._answer([read.message])[0]))
+            if monotonic() >= deliver_at_s:
+                call_in_loop(loop, _deliver, answered)
+                answered = []
+                limit_s, deliver_at_s = LONGEST_QUEUE_S, monotonic() + _DELIVER_EVERY_S
+        if answered:
+            call_in_loop(loop, _deliver, answered)
 
     def _next_requests(self, timeout_s: float | None) -> list[_ReceivedRequest] | None:
         """Wait for a request, and return all that have arrived. Returns None after `stop`."""
@@ -137,19 +163,7 @@ class VoterThread:
         return answers  # noqa: RET504 - the assignment above may fail
 
 
-def _drop_abandoned(
-    requests: list[_ReceivedRequest], loop: asyncio.AbstractEventLoop
-) -> list[_ReceivedRequest]:
-    """Return the requests that are still wanted. The others get an empty answer."""
-    now_s = monotonic()
-    abandoned = [request for request in requests if request.is_abandoned(now_s)]
-    if abandoned:
-        logger.debug("dropping %d requests that were queued for over %g s", len(abandoned), HUNG_S)
-        call_in_loop(loop, _deliver, abandoned, [None] * len(abandoned))
-    return [request for request in requests if not request.is_abandoned(now_s)]
-
-
-def _deliver(requests: list[_ReceivedRequest], answers: list[bytes | None]) -> None:
-    for request, answer in zip(requests, answers, strict=True):
+def _deliver(answered: list[_Answered]) -> None:
+    for request, answer in answered:
         if request.reply is not None:
             request.reply(answer or b"")
