@@ -50,6 +50,7 @@ from tests.bench.links import measure_links
 from tests.bench.load import measure_load
 from tests.bench.lock_time import measure_lock_time
 from tests.bench.notify import measure_notifications
+from tests.bench.overload import OVERLOADS, measure_overload, measure_overload_map
 from tests.bench.pacemaker import measure_beside_pacemaker, measure_crowded_machine
 from tests.bench.packages import install_packages
 from tests.bench.queue import measure_queue
@@ -95,6 +96,8 @@ _BENCHMARKS = {
     "recipes": "failover time of the samples after a power failure (needs root)",
     "fleet": "up to 48 agents that start together, compared with Consul (needs consul in PATH); see --part",
     "simulated": "`polity elect --take-over` on 10, 100 and 1,000 simulated nodes",
+    "overload-map": "the load at which simulated voters cause errors, and at which nobody wins",
+    "overload": "one cron line on real nodes with slow voters, beside the model and the latest release",
     "spares": "real voters with the connections of 1,000 emulated spares",
     "fan-out": "announcements, status, doctor and a lost quorum with 1,000 emulated spares",
     "swaps": "unwanted stops while voters are replaced",
@@ -112,7 +115,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/bench",
         description="Measures polity on real Serf agents. Run it on an idle machine.",
-        epilog="benchmarks:\n" + "\n".join(f"  {name:<12}{text}" for name, text in _BENCHMARKS.items()),
+        epilog="benchmarks:\n" + "\n".join(f"  {name:<14}{text}" for name, text in _BENCHMARKS.items()),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument(
@@ -130,7 +133,21 @@ def main() -> None:
     parser.add_argument(
         "--only-writer", action="store_true", help="for busy: load the disk, but not the cores"
     )
-    parser.add_argument("--nodes", type=int, default=100, metavar="N", help="for fleet and status [100]")
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        default=100,
+        metavar="N",
+        help="for fleet, overload, overload-map and status [100]",
+    )
+    parser.add_argument(
+        "--load",
+        type=float,
+        action="append",
+        metavar="SECONDS",
+        help="for overload: nodes times service time [4]",
+    )
+    parser.add_argument("--situation", action="append", choices=OVERLOADS, help="for overload [all]")
     parser.add_argument("--part", action="append", choices=PARTS, help=f"for fleet [{DEFAULT_PART}]")
     parser.add_argument("--spinners", type=int, metavar="N", help="for crowded [50] and swaps [0]")
     parser.add_argument(
@@ -177,6 +194,10 @@ def main() -> None:
         measure_fleet(report, options.nodes, options.part or [DEFAULT_PART], options.quick)
     elif options.what == "simulated":
         measure_simulated_cron(report)
+    elif options.what == "overload-map":
+        measure_overload_map(report, options.nodes)
+    elif options.what == "overload":
+        measure_overload(report, options.nodes, options.load or [4], options.situation or OVERLOADS)
     elif options.what == "spares":
         measure_spares(report)
     elif options.what == "fan-out":

@@ -39,8 +39,8 @@ def _measure(report, nodes, rounds, options, previous):
 
     def play(at_s, group):
         """Return a round of this release, and one of the previous release."""
-        new = _round(nodes, group, f"new{''.join(options)}", at_s, options, None)
-        return new, _round(nodes, group, f"old{''.join(options)}", at_s, options, previous)
+        new = run_slot(nodes, group, f"new{''.join(options)}", at_s, options, None)
+        return new, run_slot(nodes, group, f"old{''.join(options)}", at_s, options, previous)
 
     play(first, nodes.nodes[-1:])
     played = [play(at_s, nodes.nodes) for at_s in healthy]
@@ -69,7 +69,8 @@ def _measure(report, nodes, rounds, options, previous):
     nodes.sync_members()
 
 
-def _round(nodes, group, role, at_s, options, source):
+def run_slot(nodes, group, role, at_s, options, source):
+    """Run the slot of the Unix time `at_s` on the nodes in `group`, with the release in `source`, if any."""
     at = time.localtime(at_s)
     starts, mail = (nodes.cluster.folder / f"{role}-{at_s:.0f}.{kind}" for kind in ("starts", "mail"))
     arguments = (

@@ -29,14 +29,17 @@ _CONNECTION = re.compile(r"(\S+\s+\S+)\s+users:\(\(\S+?,pid=(\d+),.*\n(.*)")
 
 
 @contextmanager
-def fleet():
+def fleet(**other_options):
     """Five voters, set up as by `polity init`: with a key, and with agents that tend the voter list."""
     options = {
         "serf_config": {"encrypt_key": base64.b64encode(os.urandom(32)).decode()},
         "env": {"POLITY_TEND": "1"},
         "log_level": "warn",
     }
-    with DevCluster(VOTERS, voters="agent", **options) as cluster, closing(Children()) as children:
+    with (
+        DevCluster(VOTERS, voters="agent", **options, **other_options) as cluster,
+        closing(Children()) as children,
+    ):
         bootstrapping = cluster.nodes[0].polity("found", "--expect", str(VOTERS), "--wait")
         assert bootstrapping.returncode == 0, bootstrapping.stderr
         with closing(Fleet(cluster, children)) as made:

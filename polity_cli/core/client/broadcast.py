@@ -171,6 +171,8 @@ class Broadcaster:
         """When the caller gives up, whatever an operation's deadline is. It limits the wait for the agent."""
         self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
+        self.took_s = 0.0
+        """How long the latest `drive` has waited for the voters, without the delays of the local agent."""
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()
         self.watch = watch
@@ -222,6 +224,7 @@ class Broadcaster:
         # `step.state` assumes that `step.send` was sent. Giving up from it before that could report an
         # unknown outcome for a proposal that no voter has received.
         sent = unsent or step.state  # the latest state that has no messages left to send
+        started_s = monotonic() - self.network.agent_delay_s
         while True:
             state = step.state
             if state.outcome is None and (
@@ -230,6 +233,7 @@ class Broadcaster:
                 # Drop unsent messages at the deadline, so that they cannot take effect later.
                 state = machine.give_up(sent if step.send else state).state
             if state.outcome is not None:
+                self.took_s = monotonic() - self.network.agent_delay_s - started_s
                 return state
             if step.send:
                 self.recipients.update(entry.node for entry in state.voters)

@@ -4,12 +4,9 @@ from collections.abc import Iterable
 from math import inf
 
 from polity_cli.core.client.session import Session
+from polity_cli.core.election.crowd import PRESENT
 from polity_cli.core.election.timing import MAX_BLIND_S
-from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline, boottime_s
-
-PRESENT = MemberStatus.ALIVE, MemberStatus.LEAVING
-"""The statuses of a node that is not gone."""
 
 
 class AbsenceTimer:

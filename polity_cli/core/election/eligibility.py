@@ -11,6 +11,7 @@ from polity_cli.core.client.vacancy_probe import VacancyProbe
 from polity_cli.core.config.failover import FailoverPolicy
 from polity_cli.core.consensus.drain_marks import mark_of
 from polity_cli.core.consensus.operation import Outcome, Verdict
+from polity_cli.core.election.crowd import give_way_if_busy
 from polity_cli.core.election.proposals import propose
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.operations import own_voter
@@ -34,7 +35,7 @@ class EligibilityResult(NamedTuple):
     outcome: Outcome | None = None
     """What has already settled the election: the role is held, its slot is used, or there is no quorum."""
     probe: VacancyProbe | None = None
-    """What the check has read about the vacancy, which saves the proposal a round trip."""
+    """What the check has read about the role. For a vacancy, this saves the proposal a round trip."""
 
 
 def check_eligibility(session: Session, request: ElectionRequest, deadline: Deadline) -> EligibilityResult:
@@ -60,12 +61,16 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
     # A spare may never hear of a role that has long been held, so an unknown role predicts nothing.
     known = own_voter.latest(session, name)
     expects_vacancy = known.is_vacant and known.term > 0
+    may_give_way = True
     while True:
         probe = VacancyProbe(also_reads=mark_of(node) if expects_vacancy else None)
         found = propose(session, request, deadline, probe, fills_vacancy=False)
         if found.verdict is not Verdict.VACANT:
             _report_drain_of_loser(session, request, found, deadline)
-            return EligibilityResult(outcome=found)
+            return EligibilityResult(found, probe)
+        if may_give_way and _leave_to_first_turns(session, name, found, deadline):
+            may_give_way = expects_vacancy = False
+            continue
         mark = probe.extra_answer() or _read_drain_mark(session, request, deadline)
         if mark.tenure is None:
             return EligibilityResult(outcome=mark)
@@ -77,6 +82,12 @@ def check_eligibility(session: Session, request: ElectionRequest, deadline: Dead
         # The command may have taken seconds, so read both again.
         pending_check = None
         expects_vacancy = True
+
+
+def _leave_to_first_turns(session: Session, name: str, vacant: Outcome, deadline: Deadline) -> bool:
+    """Wait for another node to fill the vacancy, if the voters are busy. Returns whether it has waited."""
+    term = vacant.tenure.term if vacant.tenure else 0
+    return give_way_if_busy(session, name, deadline.left_s(), lambda known: known.term > term)
 
 
 def check_no_own_run(

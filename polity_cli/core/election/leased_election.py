@@ -15,11 +15,11 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.election import leases
-from polity_cli.core.election.absences import PRESENT
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
+from polity_cli.core.election.crowd import PRESENT
 from polity_cli.core.election.eligibility import check_may_renew, only_if_of, run_only_if
 from polity_cli.core.election.request import ElectionRequest
-from polity_cli.core.election.take_over import TakeOver, turn_s
+from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.election.timing import HEAD_START_S
 from polity_cli.core.operations import own_voter, uses
 from polity_cli.core.operations.holder_kinds import must_keep_asking, was_acquired_by_run
@@ -59,14 +59,19 @@ class LeasedElection(TakeOver):
             return lost
         session = self.session
         attempt = TakeOverAttempt(session, request, old, deadline, self.out_of_time(old))
-        if self.may_replace(attempt.seat, old):
-            if leases.read_lease(session, attempt.seat, deadline).left_s:
-                self.living.add(attempt.holder)
-            elif not must_keep_asking(session, self._role, attempt.seat, old, deadline):
-                return super().replace(request, lost, deadline)
-            elif self._has_lapsed(attempt):
-                return self._replace_in_turn(request.role, lost, attempt)
-        return lost._replace(refusal=_STILL_ASKS)
+        kept = lost._replace(refusal=_STILL_ASKS)
+        if not self.may_replace(attempt.seat, old):
+            return kept
+        if leases.read_lease(session, attempt.seat, deadline).left_s:
+            self.living.add(attempt.holder)
+            return kept
+        try:
+            attempt.give_way_if_busy()
+        except TermEnded:
+            return None
+        if not must_keep_asking(session, self._role, attempt.seat, old, deadline):
+            return super().replace(request, lost, deadline)
+        return self._replace_in_turn(request.role, lost, attempt) if self._has_lapsed(attempt) else kept
 
     def _has_lapsed(self, attempt: TakeOverAttempt) -> bool:
         lease_s = self._use.lease_s
@@ -78,14 +83,11 @@ class LeasedElection(TakeOver):
     def _replace_in_turn(self, role: str, lost: Outcome, attempt: TakeOverAttempt) -> Outcome | None:
         """Replace the holder, unless it renews its lease before this node's turn."""
         session = self.session
-        turn_at_s = boottime_s() + self._delay_s(attempt)
         try:
             with waiting_for(f"its turn to replace {attempt.holder}"):
-                while (wait_s := round(turn_at_s - boottime_s(), 3)) > 0:
-                    attempt.pause(wait_s)
-                    attempt.check_news()
-                    if not self.may_replace(attempt.seat, attempt.old):
-                        return lost._replace(refusal=_STILL_ASKS)
+                self.await_turn(attempt)
+            if not self.may_replace(attempt.seat, attempt.old):
+                return lost._replace(refusal=_STILL_ASKS)
             attempt.check_term()
         except TermEnded:
             return None
@@ -100,6 +102,16 @@ class LeasedElection(TakeOver):
             return lost._replace(refusal=f"the role was not taken over, because {objection}")
         return attempt.transfer(LEASE_OVER.format(holder=attempt.holder))
 
+    @override
+    def await_turn(self, attempt: TakeOverAttempt) -> None:
+        """Like `TakeOver.await_turn`, but end early if the local ledger shows a renewal."""
+        turn_at_s = boottime_s() + self._delay_s(attempt)
+        while (wait_s := round(turn_at_s - boottime_s(), 3)) > 0:
+            if not self.may_replace(attempt.seat, attempt.old):
+                return
+            attempt.pause(wait_s)
+            attempt.check_news()
+
     def _delay_s(self, attempt: TakeOverAttempt) -> float:
         """Return how long this node waits before it replaces the holder.
 
@@ -107,7 +119,7 @@ class LeasedElection(TakeOver):
         share. The candidates then take turns, so that they do not pre-empt each other's transfers.
         """
         present = {node.name for node in self.session.members() if node.status in PRESENT}
-        delay_s = turn_s(self.session.node, present - {attempt.holder}, attempt.seat)
+        delay_s = self.turn_delay_s(attempt, present - {attempt.holder})
         if attempt.holder in present:
             delay_s += max(0.0, self.started_s + HEAD_START_S - boottime_s())
         spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)

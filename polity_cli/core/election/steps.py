@@ -7,6 +7,7 @@ whether this node asks at all, and explain the answer.
 from polity_cli.core.client.explain import error_of
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Purpose, Verdict
+from polity_cli.core.election.crowd import store_missed_news
 from polity_cli.core.election.eligibility import check_eligibility, check_no_own_run
 from polity_cli.core.election.proposals import propose
 from polity_cli.core.election.request import ElectionRequest, ElectionResult
@@ -41,8 +42,12 @@ def run_election(
     # 2. If there is still no cluster, bootstrap one.
     _bootstrap_if_necessary(session, request, starting_group, deadline)
 
-    # 3. Find out whether the role is vacant, and if so, whether this node may have it.
+    # 3. Find out whether the role is vacant, and if so, whether this node may have it. In a large cluster,
+    # most nodes first let a few others replace a holder that seems to be gone.
+    has_waited = take_over is not None and take_over.give_way(request, deadline)
     eligibility = check_eligibility(session, request, deadline)
+    if has_waited and eligibility.probe is not None:
+        store_missed_news(session, session.name_of(request.role, deadline=deadline), eligibility.probe)
 
     # 4. Ask the voters to accept this node. Of several candidates, at most one gets a quorum.
     outcome = eligibility.outcome or propose(session, request, deadline, eligibility.probe)

@@ -5,10 +5,10 @@ simultaneous candidates only one succeeds. The other checks keep a candidate fro
 or on a role that something else protects. They cannot tell a dead holder from a partitioned one.
 
 One check is a Serf query to the holder, and Serf carries only about 20 queries a second in the whole cluster.
-Candidates therefore take turns, and send that query only if nothing else has settled the matter.
+Candidates therefore take turns, and send that query only if nothing else has settled the matter. In a large
+cluster, the late turns wait before they send anything (`crowd.py`).
 """
 
-import hashlib
 import math
 from collections.abc import Collection, Iterable
 from contextlib import suppress
@@ -19,16 +19,19 @@ from polity_cli.core.client.sightings import has_won_within
 from polity_cli.core.consensus.endings import HOLDER_GONE
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.election.absences import PRESENT, AbsenceTimer
+from polity_cli.core.election.absences import AbsenceTimer
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
+from polity_cli.core.election.crowd import PRESENT, late_place, nodes_ahead
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.timing import SETTLE_S
+from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.direct_reads import is_direct
 from polity_cli.core.operations.holder_probe import probe_holder
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.transport.questions import Body
+from polity_cli.core.transport.slow_agent import FEW_NODES
 from polity_cli.errors import NoQuorum, OutcomeUnknown, PolityError
 from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline, boottime_s
@@ -54,6 +57,8 @@ _DOUBLING_S = 0.5
 """After that, the number of nodes whose turn has come doubles in this time."""
 LAST_TURN_S = 5.0
 """No turn starts later than this, so that the checks fit into the default timeout."""
+CROWD_DELAY_S = 4.5
+"""In a large cluster, the late turns start this much later, so that even slow first turns finish."""
 
 
 class _HolderReturned(Exception):
@@ -64,7 +69,7 @@ class TakeOver:
     """The take-overs of one command. Create it when the command starts, which `SAME_RUN_S` counts from.
 
     It may be used for several seats, which share only the observation of who is absent. A subclass with
-    other rules overrides `may_replace`, `replace`, `may_act` and `out_of_time`.
+    other rules overrides `may_replace`, `replace`, `await_turn`, `may_act` and `out_of_time`.
     """
 
     rule: str | None = None
@@ -80,6 +85,8 @@ class TakeOver:
         self.started_s = boottime_s()
         self.living: set[str] = set()
         """The holders that have shown a sign of life, although Serf shows them as gone."""
+        self.past_turns: set[tuple[str, int]] = set()
+        """The seats and terms for which `give_way` has waited out this node's turn."""
 
     def observe_also(self, holders: Iterable[str]) -> None:
         """Observe the holders of other seats too, so that a later seat need not wait for SETTLE_S again."""
@@ -88,6 +95,28 @@ class TakeOver:
     def may_replace(self, seat: str, tenure: Tenure) -> bool:
         """Return whether a held seat is worth an election. This sends no query."""
         return bool(gone_word(tenure, self.session.members()))
+
+    def give_way(self, request: ElectionRequest, deadline: Deadline) -> bool:
+        """Wait for a late turn before the first read, if the local ledger shows a holder that is gone.
+
+        Returns whether it has waited. Raises NoQuorum if the time runs out.
+        """
+        session = self.session
+        seat = session.name_of(request.role, deadline=deadline)
+        if not late_place(session, seat):
+            return False
+        known = own_voter.confirmed(session, seat)
+        if not gone_word(known, session.last_members) or not self.may_replace(seat, known):
+            return False
+        attempt = TakeOverAttempt(session, request, known, deadline, self.out_of_time(known))
+        self._absences.add([attempt.holder])
+        self._absences.observe(deadline)
+        if self._absences.gone_since_s(attempt.holder) is None:
+            return False  # Serf shows no quorum, which the election reports sooner
+        with suppress(_HolderReturned, TermEnded), waiting_for(f"its turn to replace {attempt.holder}"):
+            self.await_turn(attempt)
+            self.past_turns.add((attempt.seat, known.term))
+        return True
 
     def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
         """Return the final outcome of an election, or None if the holder's term has ended meanwhile.
@@ -104,7 +133,8 @@ class TakeOver:
         self._absences.add([attempt.holder])
         try:
             with waiting_for(f"confirmation that {attempt.holder} is gone"):
-                self._await_turn(attempt)
+                attempt.give_way_if_busy()
+                self._await_absence(attempt)
                 if cause := self._why_holder_stays(request.role, attempt):
                     return lost._replace(refusal=f"the role was not taken over, because {cause}")
         except _HolderReturned:
@@ -164,10 +194,20 @@ class TakeOver:
             "reach it then takes several more seconds; " + WAIT_LONGER,
         )
 
-    def _await_turn(self, attempt: TakeOverAttempt) -> None:
+    def await_turn(self, attempt: TakeOverAttempt) -> None:
+        """Wait until this node may replace the holder. Raises TermEnded."""
+        self._await_absence(attempt)
+
+    def turn_delay_s(self, attempt: TakeOverAttempt, present: set[str]) -> float:
+        """Return how long after the first turn that of this node starts, or 0 if it has already come."""
+        if (attempt.seat, attempt.old.term) in self.past_turns:
+            return 0.0
+        return turn_s(self.session.node, present, attempt.seat)
+
+    def _await_absence(self, attempt: TakeOverAttempt) -> None:
         """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         present = {node.name for node in self.session.last_members if node.status in PRESENT}
-        delay_s = turn_s(self.session.node, present, attempt.seat)
+        delay_s = self.turn_delay_s(attempt, present)
         begun_s = boottime_s()
         while True:
             # The turns for a later seat start now, although its holder may have been gone for longer.
@@ -256,21 +296,12 @@ class TakeOver:
 
 
 def turn_s(node: str, present: Collection[str], role: str) -> float:
-    """Return how long after the first turn that of `node` starts.
-
-    A node does not know which others compete, so every node has a turn. The order is a shuffle that depends
-    on the role. In the order of their names, a group such as web1 to web50 could get only the late turns,
-    which are close together.
-    """
-    order = sorted({*present, node}, key=lambda name: _shuffle_key(role, name))
-    ahead = order.index(node)
+    """Return how long after the first turn that of `node` starts."""
+    ahead = nodes_ahead(node, present, role)
     if ahead < len(EARLY_TURNS_S):
         return EARLY_TURNS_S[ahead]
-    return min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
-
-
-def _shuffle_key(role: str, node: str) -> bytes:
-    return hashlib.sha256(f"{role} {node}".encode(errors="surrogateescape")).digest()
+    late_s = min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
+    return late_s + (CROWD_DELAY_S if len(present) > FEW_NODES else 0.0)
 
 
 def _serf_overloaded(holder: str) -> NoQuorum:

@@ -5,8 +5,8 @@ as a Serf query if the agent reports that it cannot reach a majority, or cannot 
 have not replied yet (`exchange/silence.py`), or if the agent itself does not respond (`slow_agent.py`).
 Voters can safely handle a message twice, so either reply may arrive first.
 
-A voter that is only slow gets neither a query nor a retry, because it already has the message. If it drops the
-message from a long queue (`exchange/answering.py`), it alone gets the message again.
+A voter that is only slow gets neither a query nor a retry, because it already has the message. If it drops
+the message from a long queue (`exchange/answering.py`), it alone gets the message again.
 
 A query starts the unfiltered handlers of each node that it reaches. Once a quorum has answered directly, it
 therefore goes only to the missing voters, and not even to those whose agent is known to be stopped.

@@ -52,6 +52,7 @@ def all_bugs() -> dict[str, Bug]:
         "ways",
         "routing",
         "slow_agents",
+        "overload",
         "heartbeats",
         "holder",
         "other_clusters",

@@ -9,7 +9,7 @@ from polity_cli.core.client.leases import Leases
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.drain_marks import is_mark
 from polity_cli.core.consensus.tenure import HolderKind, Tenure
-from polity_cli.core.election import absences, attempt, eligibility
+from polity_cli.core.election import absences, attempt, crowd, eligibility
 from polity_cli.core.election import take_over as election
 from polity_cli.core.election.absences import AbsenceTimer
 from polity_cli.core.election.attempt import TakeOverAttempt
@@ -178,7 +178,7 @@ def the_late_turns_do_not_wait_for_the_first(patch):
 
 @bug(Turns("E10", turns.one_group_competes))
 def turns_follow_the_order_of_the_names(patch):
-    patch.setattr(election, "_shuffle_key", lambda role, node: node)
+    patch.setattr(crowd, "_shuffle_key", lambda role, node: node)
 
 
 @bug(Turns("E10", turns.the_holders_host_is_silent))

@@ -1,5 +1,6 @@
 """A simulated voter whose processor needs time for each message, with the shipped `VoterThread`."""
 
+from collections import deque
 from math import inf
 
 from polity_cli.core.transport.exchange import answering
@@ -24,6 +25,7 @@ class BusyVoter(VoterThread):
         self._busy_until_s = 0.0
         self._handshakes = {}
         """When the latest handshake of each connection ends, and whether it succeeds."""
+        self._queries = deque()
         self._is_started, self._is_idle = True, False
         self.process = Process(net, f"voter of {node}", node, lambda: self._run(None))
 
@@ -31,6 +33,17 @@ class BusyVoter(VoterThread):
         """Return when the processor will have handled this many more messages."""
         self._busy_until_s = max(self._net.now_s, self._busy_until_s) + messages * self.service_s
         return self._busy_until_s
+
+    def after_query(self, answer):
+        """Call `answer` when a Serf query has been handled. Their thread takes turns with the other one."""
+        self._queries.append(answer)
+        if len(self._queries) == 1:
+            self._net.at(self.work(), self._finish_query)
+
+    def _finish_query(self):
+        self._queries.popleft()()
+        if self._queries:
+            self._net.at(self.work(), self._finish_query)
 
     def assume_open(self, connection):
         self._handshakes[connection] = 0.0, True

@@ -105,7 +105,7 @@ class Fleet(SessionCluster):
         self.busy_voters = {node: BusyVoter(self, node, slowdown * SERVICE_S, patch) for node in VOTERS}
         self._serf_busy_until_s = 0.0
         self._polled = {}
-        self._relayed = set()
+        self._relayed, self._is_relaying = set(), True
         self._messages, self._queries = Counter(), 0
         label = cluster_label(self.enter(self.record_of(VOTERS, rule=MAJORITY), *self.nodes))
         self._members = tuple(node._replace(auto=label) for node in super().members())
@@ -133,6 +133,13 @@ class Fleet(SessionCluster):
         """Open the connections that a run of cron leaves behind for 70 seconds."""
         for voter, node in product(self.busy_voters.values(), self.nodes):
             voter.assume_open(node)
+
+    @contextmanager
+    def without_announcements(self):
+        """Let the spares miss all decisions within this context."""
+        self._is_relaying = False
+        yield
+        self._is_relaying = True
 
     def voters(self):
         return VOTERS
@@ -162,7 +169,7 @@ class Fleet(SessionCluster):
         elif self.is_up(parcel.target):
             self._messages[parcel.target] += 1
             if parcel.route is Route.SERF:
-                self.call_at(voter.work(), super().deliver, parcel)
+                voter.after_query(partial(super().deliver, parcel))
                 return
             at_s, is_open = voter.connect(parcel.source) if parcel.source != parcel.target else (0, True)
             reply = partial(self._reply, parcel)
@@ -195,7 +202,7 @@ class Fleet(SessionCluster):
             return
         for node in VOTERS:
             send(node)
-        if data not in self._relayed:
+        if self._is_relaying and data not in self._relayed:
             self._relayed.add(data)
             # The event loop relays it at once, but shares the processor with the handshakes.
             voter = self.busy_voters[VOTERS[0]]

@@ -38,7 +38,7 @@ _DELIVER_EVERY_S = 0.05
 _MAX_QUEUED_BYTES = 32 << 20
 
 type _Reply = Callable[[bytes], object]
-_READ_REQUESTS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters)
+_READ_REQUESTS = (m.Read, m.AskLease, m.AskQueue, m.AskExcerpt, m.AskEnd, m.ListRegisters, m.ListTenures)
 
 
 def is_read_request(message: bytes) -> bool:
