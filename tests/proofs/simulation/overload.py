@@ -70,7 +70,7 @@ def _has_one_winner(fleet, situation, load_s):
 
 
 def a_role_is_vacant(fleet):
-    _has_one_winner(fleet, VACANT, 8)
+    _has_one_winner(fleet, VACANT, 13)
 
 
 def the_holder_is_dead(fleet):
@@ -86,12 +86,12 @@ def the_holder_has_stopped_asking(fleet):
 
 
 def a_job_is_due(fleet):
-    _has_one_winner(fleet, JOB, 4)
+    _has_one_winner(fleet, JOB, 6)
 
 
 def the_ledgers_have_missed_the_holder(fleet):
     with fleet.without_announcements():
-        site = Site(fleet, DEAD_HOLDER, 6)
+        site = Site(fleet, DEAD_HOLDER, 5)
     result = site.run()
     _expect(result.winners == 1 and not result.errors, "OL1", result)
 
@@ -121,7 +121,7 @@ def only_a_late_turn_competes(fleet):
 
 
 def only_a_late_turn_finds_the_voters_busy(fleet):
-    site = Site(fleet, VACANT, 30)
+    site = Site(fleet, VACANT, 60)
     result = site.run(site.last_spare)
     _expect(result.winners == 1, "OL4", result)
 
