@@ -129,6 +129,11 @@ class FakeSession(Session):
 
     @property
     @override
+    def queue_s(self) -> float:
+        return 0.0
+
+    @property
+    @override
     def rolled_back(self) -> tuple[str, ...]:
         return ()
 

@@ -49,7 +49,7 @@ from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.core.consensus.work_locks import check_no_lock
 from polity_cli.core.transport.endpoint import peers_of
 from polity_cli.core.transport.lending import RunFiles
-from polity_cli.core.transport.port import Addressing, Node
+from polity_cli.core.transport.port import ANSWER_S, Addressing, Node
 from polity_cli.core.transport.questions import Body
 from polity_cli.core.voter.ledger import Ledger
 from polity_cli.errors import BadInput
@@ -58,6 +58,8 @@ from polity_cli.system.clock import Deadline
 
 TENURES = 20
 """The default length of a role's log."""
+_DIRECT_ANSWER_S = 0.25
+"""Idle voters answer sooner than this over direct connections, even from another continent."""
 
 
 class SessionOptions(NamedTuple):
@@ -179,6 +181,12 @@ class Session:
     def answer_s(self) -> float:
         """How long the voters currently take to answer; 0 if that is not known yet."""
         return self._network.answer_s
+
+    @property
+    def queue_s(self) -> float:
+        """How much longer the latest request has taken than idle voters would need."""
+        is_direct = self.has_agent and self._network.is_direct
+        return max(0.0, self.voters.took_s - (_DIRECT_ANSWER_S if is_direct else ANSWER_S))
 
     @property
     def undecodable_answers(self) -> int:

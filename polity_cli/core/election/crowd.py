@@ -14,7 +14,6 @@ from polity_cli.core.client.vacancy_probe import VacancyProbe
 from polity_cli.core.consensus.messages import Announce
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.direct_reads import queue_s
 from polity_cli.core.transport.slow_agent import FEW_NODES
 from polity_cli.errors import LedgerError
 from polity_cli.serf.member_status import MemberStatus
@@ -56,9 +55,9 @@ def give_way_if_busy(session: Session, seat: str, left_s: float, is_news: Callab
     The wait lasts as long as that delay for each node ahead, so the role is also filled if those nodes do not
     compete. It leaves half of `left_s` for this node's own requests.
     """
-    if not (delay_s := queue_s(session)) or not (place := late_place(session, seat)):
+    if not session.queue_s or not (place := late_place(session, seat)):
         return False
-    deadline = Deadline(min(place * delay_s, left_s / 2))
+    deadline = Deadline(min(place * session.queue_s, left_s / 2))
     with waiting_for("its turn, because the voters are busy"):
         while not is_news(own_voter.confirmed(session, seat)) and round(deadline.left_s(), 3):
             if session.stop.wait(min(_LOOK_EVERY_S, deadline.left_s())):

@@ -103,7 +103,8 @@ class TakeOver:
         """
         session = self.session
         seat = session.name_of(request.role, deadline=deadline)
-        if not late_place(session, seat):
+        # The ledger may be wrong, so the wait must leave time to find that out.
+        if deadline.left_s() < 2 * SETTLE_S or not late_place(session, seat):
             return False
         known = own_voter.confirmed(session, seat)
         if not gone_word(known, session.last_members) or not self.may_replace(seat, known):

@@ -5,21 +5,12 @@ from contextlib import contextmanager
 
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.tenure import Tenure
-from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.system.clock import Deadline
-
-_DIRECT_ANSWER_S = 0.25
-"""Idle voters answer sooner than this over direct connections, even from another continent."""
 
 
 def is_direct(session: Session) -> bool:
     """Return whether the session's requests currently reach a quorum without Serf."""
     return session.has_agent and session.connections.network.is_direct
-
-
-def queue_s(session: Session) -> float:
-    """Return how much longer the session's latest request has taken than idle voters would need."""
-    return max(0.0, session.voters.took_s - (_DIRECT_ANSWER_S if is_direct(session) else ANSWER_S))
 
 
 def is_patient(session: Session) -> bool:

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from math import inf
 from typing import ClassVar
 
+from polity_cli.core.client import session as session_module
 from polity_cli.core.election import attempt, crowd, eligibility, steps, take_over
 from polity_cli.core.election.take_over import TakeOver
-from polity_cli.core.operations import direct_reads
 from polity_cli.core.transport import direct
 from polity_cli.core.transport.direct import DirectNetwork
 from polity_cli.core.transport.exchange import answering, silence
@@ -105,6 +105,11 @@ def an_outdated_ledger_stays_outdated(patch):
     patch.setattr(steps, "store_missed_news", lambda *_: None)
 
 
+@bug(Overload("OL5", scenarios.a_ledger_is_outdated_and_time_is_short))
+def a_late_turn_waits_however_little_time_it_has(patch):
+    _edit(patch, TakeOver, "give_way", "2 * SETTLE_S", "0")
+
+
 @bug(Overload("OL6", scenarios.most_voters_hang))
 def a_hang_counts_as_a_queue(patch):
     patch.setattr(silence, "HUNG_S", 30.0)
@@ -112,7 +117,7 @@ def a_hang_counts_as_a_queue(patch):
 
 @bug(Overload("OL7", scenarios.the_voters_are_quick))
 def any_round_trip_counts_as_a_queue(patch):
-    patch.setattr(direct_reads, "_DIRECT_ANSWER_S", 0.0)
+    patch.setattr(session_module, "_DIRECT_ANSWER_S", 0.0)
 
 
 @bug(Overload("OL7", scenarios.the_cluster_is_small))

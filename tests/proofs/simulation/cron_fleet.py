@@ -242,12 +242,12 @@ class Fleet(SessionCluster):
             self._queries,
         )
 
-    def elect(self, node, lease_s=0):
+    def elect(self, node, lease_s=0, timeout_s=TAKE_OVER_TIMEOUT_S):
         """Return the exit code of `polity elect ROLE`, with `--lease` or else with `--take-over`."""
         options = SessionOptions(waits_for_agent=True)
         with self.client(node).session(ProcessStop(), options=options) as session:
             rules = LeasedElection(session, ROLE, lease_s) if lease_s else TakeOver(session)
-            result = run_election(session, ElectionRequest(ROLE), Deadline(TAKE_OVER_TIMEOUT_S), rules)
+            result = run_election(session, ElectionRequest(ROLE), Deadline(timeout_s), rules)
         return OK if result.error is None else result.error.exit_code
 
     def run_job(self, node):

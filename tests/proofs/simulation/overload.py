@@ -4,7 +4,7 @@ OL1  slow voters only delay the result: one node wins, and all others lose
 OL2  a queue causes no Serf query, and a voter gets a message again only after it has dropped it
 OL3  while the first turns replace a holder that is gone, the late turns send nothing
 OL4  the role moves if only a late turn competes, and no later than CROWD_DELAY_S after its former turn
-OL5  an outdated ledger delays one run at most
+OL5  an outdated ledger delays one run at most, and fails none
 OL6  hung voters are noticed after HUNG_S
 OL7  nobody gives way in a small cluster, with quick voters, or without a quorum
 """
@@ -86,7 +86,7 @@ def the_holder_has_stopped_asking(fleet):
 
 
 def a_job_is_due(fleet):
-    _has_one_winner(fleet, JOB, 6)
+    _has_one_winner(fleet, JOB, 5)
 
 
 def the_ledgers_have_missed_the_holder(fleet):
@@ -135,6 +135,14 @@ def a_ledger_has_missed_the_take_over(fleet):
     _expect(second.last_exit_s < 1 < first.last_exit_s, "OL5", (first, second))
 
 
+def a_ledger_is_outdated_and_time_is_short(fleet):
+    site = Site(fleet, DEAD_HOLDER, 0.03)
+    with fleet.without_announcements():
+        site.run(site.by_turn[0])
+    result = fleet.run_cron([site.last_spare], partial(fleet.elect, timeout_s=SETTLE_S))
+    _expect(result.exit_codes == {NO: 1}, "OL5", result)
+
+
 def most_voters_hang(fleet):
     site = Site(fleet, HELD, 0.03)
     site.set_service_time(600, VOTERS[:3])
@@ -175,6 +183,7 @@ SCENARIOS = (
     only_a_late_turn_competes,
     only_a_late_turn_finds_the_voters_busy,
     a_ledger_has_missed_the_take_over,
+    a_ledger_is_outdated_and_time_is_short,
     most_voters_hang,
     the_voters_are_quick,
     the_cluster_is_small,
