@@ -172,7 +172,7 @@ class Broadcaster:
         self.on_outcome = on_outcome
         """Called after each operation on a role, with its duration in seconds."""
         self.took_s = 0.0
-        """How long the latest `drive` has waited for the voters, without the delays of the local agent."""
+        """How long the latest `drive` has waited for the voters, without longer stalls of the local agent."""
         self._attempts: set[bytes] = set()
         self.rng: Randomness = rng or SystemRandomness()
         self.watch = watch

@@ -8,7 +8,6 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.work_locks import lock_of
-from polity_cli.core.election.crowd import give_way_if_busy
 from polity_cli.core.election.leases import read_lease
 from polity_cli.core.election.proposals import release_for_drain, replace_holder
 from polity_cli.core.election.request import ElectionRequest
@@ -60,12 +59,8 @@ class TakeOverAttempt:
         if self._session.stop.wait(seconds) or not self.deadline.left_s():
             raise self.out_of_time
 
-    def give_way_if_busy(self) -> None:
-        """Leave busy voters to the first turns for a while (`crowd.py`). Raises TermEnded."""
-        if give_way_if_busy(self._session, self.seat, self.deadline.left_s(), self._is_news):
-            self.check_news()
-
-    def _is_news(self, known: Tenure) -> bool:
+    def is_news(self, known: Tenure) -> bool:
+        """Return whether this tenure from the local ledger shows that the old term has ended."""
         return known.term > self._known_term
 
     def check_term(self) -> None:
@@ -77,7 +72,7 @@ class TakeOverAttempt:
 
     def check_news(self) -> None:
         """Raise TermEnded if this node can tell so cheaply. Decisions are announced to the local ledger."""
-        if self._is_news(own_voter.confirmed(self._session, self.seat)):
+        if self.is_news(own_voter.confirmed(self._session, self.seat)):
             raise TermEnded
         if not own_voter.has_ledger(self._session):  # another user runs the agent
             tenure = read_directly(self._session, self.seat, self.deadline.within(ANSWER_S))

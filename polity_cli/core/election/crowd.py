@@ -14,6 +14,7 @@ from polity_cli.core.client.vacancy_probe import VacancyProbe
 from polity_cli.core.consensus.messages import Announce
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.operations import own_voter
+from polity_cli.core.operations.gate import leave_gate
 from polity_cli.core.transport.slow_agent import FEW_NODES
 from polity_cli.errors import LedgerError
 from polity_cli.serf.member_status import MemberStatus
@@ -24,6 +25,9 @@ lazy from polity_cli.core.voter import handler
 PRESENT = MemberStatus.ALIVE, MemberStatus.LEAVING
 """The statuses of a node that is not gone."""
 _FIRST_TURNS = 3
+_ROUND_TRIPS_TO_WIN = 20
+_LONGEST_WAIT_S = 30.0
+"""A request that has spanned an outage says little about the queues, however much time the command has."""
 _LOOK_EVERY_S = 0.5
 
 
@@ -50,14 +54,15 @@ def late_place(session: Session, seat: str) -> int:
 
 
 def give_way_if_busy(session: Session, seat: str, left_s: float, is_news: Callable[[Tenure], bool]) -> bool:
-    """On a late turn, wait for news if the latest request was held up in a queue. Returns whether it was.
+    """Wait for news if this node has a late turn, and its latest request was held up in a queue.
 
-    The wait lasts as long as that delay for each node ahead, so the role is also filled if those nodes do not
-    compete. It leaves half of `left_s` for this node's own requests.
+    The wait ends in any case, because the nodes ahead may not compete. It leaves half of `left_s` for this
+    node's own requests. Returns whether it has waited.
     """
     if not session.queue_s or not (place := late_place(session, seat)):
         return False
-    deadline = Deadline(min(place * session.queue_s, left_s / 2))
+    leave_gate(session)
+    deadline = Deadline(min(min(place, _ROUND_TRIPS_TO_WIN) * session.queue_s, left_s / 2, _LONGEST_WAIT_S))
     with waiting_for("its turn, because the voters are busy"):
         while not is_news(own_voter.confirmed(session, seat)) and round(deadline.left_s(), 3):
             if session.stop.wait(min(_LOOK_EVERY_S, deadline.left_s())):
@@ -80,4 +85,4 @@ def store_missed_news(session: Session, seat: str, probe: VacancyProbe) -> None:
         return
     news = Announce(voter_list.polity, voter_list.epoch, seat, found.accepted, found.tenure)
     with suppress(LedgerError):  # the election does not depend on it
-        handler.handle(session.ledger, news)
+        handler.respond(session.ledger, news, b"")

@@ -66,7 +66,7 @@ class LeasedElection(TakeOver):
             self.living.add(attempt.holder)
             return kept
         try:
-            attempt.give_way_if_busy()
+            self.give_way_if_busy(attempt)
         except TermEnded:
             return None
         if not must_keep_asking(session, self._role, attempt.seat, old, deadline):
@@ -119,11 +119,12 @@ class LeasedElection(TakeOver):
         share. The candidates then take turns, so that they do not pre-empt each other's transfers.
         """
         present = {node.name for node in self.session.members() if node.status in PRESENT}
-        delay_s = self.turn_delay_s(attempt, present - {attempt.holder})
-        if attempt.holder in present:
-            delay_s += max(0.0, self.started_s + HEAD_START_S - boottime_s())
-        spare_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S)
-        return min(delay_s, spare_s / 2)
+        head_start_s = (
+            max(0.0, self.started_s + HEAD_START_S - boottime_s()) if attempt.holder in present else 0.0
+        )
+        limit_s = max(0.0, attempt.deadline.left_s() - 2 * ANSWER_S) / 2
+        delay_s = self.turn_delay_s(attempt, present - {attempt.holder}, limit_s - head_start_s)
+        return min(head_start_s + delay_s, limit_s)
 
     @override
     def may_act(self, seat: str, won: Outcome, deadline: Deadline) -> bool:

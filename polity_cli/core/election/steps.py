@@ -44,9 +44,9 @@ def run_election(
 
     # 3. Find out whether the role is vacant, and if so, whether this node may have it. In a large cluster,
     # most nodes first let a few others replace a holder that seems to be gone.
-    has_waited = take_over is not None and take_over.give_way(request, deadline)
+    is_replaced = take_over is not None and take_over.await_late_turn(request, deadline)
     eligibility = check_eligibility(session, request, deadline)
-    if has_waited and eligibility.probe is not None:
+    if take_over is not None and take_over.past_turns and eligibility.probe is not None:
         store_missed_news(session, session.name_of(request.role, deadline=deadline), eligibility.probe)
 
     # 4. Ask the voters to accept this node. Of several candidates, at most one gets a quorum.
@@ -56,7 +56,7 @@ def run_election(
     if take_over is not None:
         # 5. If the role was lost to a node that is gone or has stopped asking, take it over. If that term has
         # ended meanwhile, a plain election finds the new holder, or fills the vacancy.
-        replaced = take_over.replace(request, outcome, deadline)
+        replaced = outcome if is_replaced else take_over.replace(request, outcome, deadline)
         outcome = replaced or run_election(session, request._replace(notes_holder=False), deadline).outcome
 
         # 6. After a win, respect the previous holder's lease, and renew this node's.

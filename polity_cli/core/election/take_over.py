@@ -21,7 +21,7 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.absences import AbsenceTimer
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
-from polity_cli.core.election.crowd import PRESENT, late_place, nodes_ahead
+from polity_cli.core.election.crowd import PRESENT, give_way_if_busy, late_place, nodes_ahead
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.request import ElectionRequest
@@ -56,7 +56,7 @@ LATE_TURN_S = 2.5
 _DOUBLING_S = 0.5
 """After that, the number of nodes whose turn has come doubles in this time."""
 LAST_TURN_S = 5.0
-"""No turn starts later than this, so that the checks fit into the default timeout."""
+"""The doubling ends here, so that the checks of all turns fit into the default timeout."""
 CROWD_DELAY_S = 4.5
 """In a large cluster, the late turns start this much later, so that even slow first turns finish."""
 
@@ -86,7 +86,9 @@ class TakeOver:
         self.living: set[str] = set()
         """The holders that have shown a sign of life, although Serf shows them as gone."""
         self.past_turns: set[tuple[str, int]] = set()
-        """The seats and terms for which `give_way` has waited out this node's turn."""
+        """The seats and terms for which `await_late_turn` has waited without news."""
+        self._has_given_way = False
+        """Whether this command has waited for the first turns. A second wait could use up its time."""
 
     def observe_also(self, holders: Iterable[str]) -> None:
         """Observe the holders of other seats too, so that a later seat need not wait for SETTLE_S again."""
@@ -96,10 +98,10 @@ class TakeOver:
         """Return whether a held seat is worth an election. This sends no query."""
         return bool(gone_word(tenure, self.session.members()))
 
-    def give_way(self, request: ElectionRequest, deadline: Deadline) -> bool:
+    def await_late_turn(self, request: ElectionRequest, deadline: Deadline) -> bool:
         """Wait for a late turn before the first read, if the local ledger shows a holder that is gone.
 
-        Returns whether it has waited. Raises NoQuorum if the time runs out.
+        Returns whether that holder's term has ended meanwhile. Raises NoQuorum if the time runs out.
         """
         session = self.session
         seat = session.name_of(request.role, deadline=deadline)
@@ -114,10 +116,26 @@ class TakeOver:
         self._absences.observe(deadline)
         if self._absences.gone_since_s(attempt.holder) is None:
             return False  # Serf shows no quorum, which the election reports sooner
-        with suppress(_HolderReturned, TermEnded), waiting_for(f"its turn to replace {attempt.holder}"):
-            self.await_turn(attempt)
-            self.past_turns.add((attempt.seat, known.term))
-        return True
+        try:
+            with suppress(_HolderReturned), waiting_for(f"its turn to replace {attempt.holder}"):
+                self.await_turn(attempt)
+                self.past_turns.add((attempt.seat, known.term))
+                self._has_given_way = True
+        except TermEnded:
+            return True
+        return False
+
+    def give_way_if_busy(self, attempt: TakeOverAttempt) -> None:
+        """Leave busy voters to the first turns, once per command (`crowd.py`). Raises TermEnded."""
+
+        def is_news(known: Tenure) -> bool:
+            self._absences.observe(attempt.deadline)  # or the holder's absence would count from the start
+            return attempt.is_news(known)
+
+        left_s = attempt.deadline.left_s()
+        if not self._has_given_way and give_way_if_busy(self.session, attempt.seat, left_s, is_news):
+            self._has_given_way = True
+            attempt.check_news()
 
     def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
         """Return the final outcome of an election, or None if the holder's term has ended meanwhile.
@@ -134,7 +152,7 @@ class TakeOver:
         self._absences.add([attempt.holder])
         try:
             with waiting_for(f"confirmation that {attempt.holder} is gone"):
-                attempt.give_way_if_busy()
+                self.give_way_if_busy(attempt)
                 self._await_absence(attempt)
                 if cause := self._why_holder_stays(request.role, attempt):
                     return lost._replace(refusal=f"the role was not taken over, because {cause}")
@@ -199,16 +217,16 @@ class TakeOver:
         """Wait until this node may replace the holder. Raises TermEnded."""
         self._await_absence(attempt)
 
-    def turn_delay_s(self, attempt: TakeOverAttempt, present: set[str]) -> float:
-        """Return how long after the first turn that of this node starts, or 0 if it has already come."""
+    def turn_delay_s(self, attempt: TakeOverAttempt, present: set[str], limit_s: float) -> float:
+        """Like `turn_s` for this node, but 0 if its turn has already come."""
         if (attempt.seat, attempt.old.term) in self.past_turns:
             return 0.0
-        return turn_s(self.session.node, present, attempt.seat)
+        return turn_s(self.session.node, present, attempt.seat, limit_s)
 
     def _await_absence(self, attempt: TakeOverAttempt) -> None:
         """Wait until the holder has been gone for SETTLE_S, and then for this node's turn."""
         present = {node.name for node in self.session.last_members if node.status in PRESENT}
-        delay_s = self.turn_delay_s(attempt, present)
+        delay_s = self.turn_delay_s(attempt, present, (attempt.deadline.left_s() - SETTLE_S) / 2 - ANSWER_S)
         begun_s = boottime_s()
         while True:
             # The turns for a later seat start now, although its holder may have been gone for longer.
@@ -296,13 +314,17 @@ class TakeOver:
         )
 
 
-def turn_s(node: str, present: Collection[str], role: str) -> float:
-    """Return how long after the first turn that of `node` starts."""
+def turn_s(node: str, present: Collection[str], role: str, limit_s: float = math.inf) -> float:
+    """Return how long after the first turn that of `node` starts.
+
+    The crowd's delay shrinks to keep all turns within `limit_s`. Otherwise they would start together.
+    """
     ahead = nodes_ahead(node, present, role)
     if ahead < len(EARLY_TURNS_S):
         return EARLY_TURNS_S[ahead]
     late_s = min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
-    return late_s + (CROWD_DELAY_S if len(present) > FEW_NODES else 0.0)
+    crowd_s = max(0.0, min(CROWD_DELAY_S, limit_s - LAST_TURN_S)) if len(present) > FEW_NODES else 0.0
+    return late_s + crowd_s
 
 
 def _serf_overloaded(holder: str) -> NoQuorum:

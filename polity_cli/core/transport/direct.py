@@ -115,7 +115,7 @@ class _SentRequest:
         return set() if self.needs_query else self.silent - self.unreachable
 
     def has_queued_too_long(self, node: str) -> bool:
-        """Return whether an empty answer from `node` is due to its queue. Other causes show at once."""
+        """Return whether an empty answer from `node` is late enough to be due to its queue."""
         asked_s = self.requeued_at_s.get(node, self.sent_at_s)
         return node in self.awaited and monotonic() >= asked_s + LONGEST_QUEUE_S
 
@@ -331,6 +331,9 @@ class DirectNetwork:
 
     def _requeue(self, request: _SentRequest, node: str) -> None:
         """Ask a voter again that has dropped the request. The request then has several numbers."""
+        if self._has_quorum(request.answered):
+            request.silent.discard(node)  # if the operation needs more answers, it asks again itself
+            return
         request.requeued_at_s[node] = monotonic()
         if (number := self._ask_agent(request.message, [node])) is not None:
             self._requests[number] = request

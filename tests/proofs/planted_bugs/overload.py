@@ -6,7 +6,7 @@ from math import inf
 from typing import ClassVar
 
 from polity_cli.core.client import session as session_module
-from polity_cli.core.election import attempt, crowd, eligibility, steps, take_over
+from polity_cli.core.election import crowd, eligibility, steps, take_over
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.transport import direct
 from polity_cli.core.transport.direct import DirectNetwork
@@ -42,12 +42,12 @@ def everyone_competes_for_a_vacancy(patch):
 
 @bug(Overload("OL1", scenarios.the_holder_has_stopped_asking))
 def everyone_checks_an_expired_lease(patch):
-    patch.setattr(attempt, "give_way_if_busy", lambda *_: False)
+    patch.setattr(take_over, "give_way_if_busy", lambda *_: False)
 
 
 @bug(Overload("OL1", scenarios.the_ledgers_have_missed_the_holder))
 def everyone_checks_a_dead_holder(patch):
-    patch.setattr(attempt, "give_way_if_busy", lambda *_: False)
+    patch.setattr(take_over, "give_way_if_busy", lambda *_: False)
 
 
 @bug(Overload("OL1", scenarios.a_job_is_due))
@@ -77,12 +77,18 @@ def a_voter_that_has_answered_is_asked_again(patch):
 
 @bug(Overload("OL3", scenarios.the_first_turns_go_ahead))
 def a_late_turn_reads_before_it_waits(patch):
-    patch.setattr(TakeOver, "give_way", lambda *_: False)
+    patch.setattr(TakeOver, "await_late_turn", lambda *_: False)
 
 
 @bug(Overload("OL3", scenarios.the_first_turns_go_ahead))
 def the_late_turns_of_a_crowd_start_as_early_as_in_a_small_cluster(patch):
     patch.setattr(take_over, "CROWD_DELAY_S", 0.0)
+
+
+@bug(Overload("OL3", scenarios.the_late_turns_accept_the_news))
+def a_late_turn_examines_the_new_holder(patch):
+    shipped = TakeOver.await_late_turn
+    patch.setattr(TakeOver, "await_late_turn", lambda *arguments: shipped(*arguments) and False)
 
 
 @bug(Overload("OL4", scenarios.only_a_late_turn_competes))
@@ -100,6 +106,16 @@ def a_late_turn_gives_way_until_its_deadline(patch):
     )
 
 
+@bug(Overload("OL4", scenarios.only_a_late_turn_takes_over_from_busy_voters))
+def a_late_turn_gives_way_twice(patch):
+    _edit(patch, TakeOver, "give_way_if_busy", "not self._has_given_way and ", "")
+
+
+@bug(Overload("OL4", scenarios.only_a_late_turn_without_news_takes_over_from_busy_voters))
+def the_holder_is_not_observed_while_a_node_gives_way(patch):
+    _edit(patch, TakeOver, "give_way_if_busy", "self._absences.observe(attempt.deadline)", "pass")
+
+
 @bug(Overload("OL5", scenarios.a_ledger_has_missed_the_take_over))
 def an_outdated_ledger_stays_outdated(patch):
     patch.setattr(steps, "store_missed_news", lambda *_: None)
@@ -107,7 +123,7 @@ def an_outdated_ledger_stays_outdated(patch):
 
 @bug(Overload("OL5", scenarios.a_ledger_is_outdated_and_time_is_short))
 def a_late_turn_waits_however_little_time_it_has(patch):
-    _edit(patch, TakeOver, "give_way", "2 * SETTLE_S", "0")
+    _edit(patch, TakeOver, "await_late_turn", "2 * SETTLE_S", "0")
 
 
 @bug(Overload("OL6", scenarios.most_voters_hang))
@@ -127,4 +143,10 @@ def a_small_cluster_has_late_turns(patch):
 
 @bug(Overload("OL7", scenarios.the_quorum_is_lost))
 def a_late_turn_waits_without_a_quorum(patch):
-    _edit(patch, TakeOver, "give_way", "gone_since_s(attempt.holder) is None", "is_present(attempt.holder)")
+    _edit(
+        patch,
+        TakeOver,
+        "await_late_turn",
+        "gone_since_s(attempt.holder) is None",
+        "is_present(attempt.holder)",
+    )

@@ -2,7 +2,7 @@
 
 OL1  slow voters only delay the result: one node wins, and all others lose
 OL2  a queue causes no Serf query, and a voter gets a message again only after it has dropped it
-OL3  while the first turns replace a holder that is gone, the late turns send nothing
+OL3  while the first turns replace a holder that is gone, the late turns send nothing, and then one read
 OL4  the role moves if only a late turn competes, and no later than CROWD_DELAY_S after its former turn
 OL5  an outdated ledger delays one run at most, and fails none
 OL6  hung voters are noticed after HUNG_S
@@ -67,10 +67,12 @@ def _has_one_winner(fleet, situation, load_s):
     result = Site(fleet, situation, load_s).run()
     _expect(result.winners == 1 and not result.errors, "OL1", result)
     _expect(result.queries <= 10, "OL1", result)
+    return result
 
 
 def a_role_is_vacant(fleet):
-    _has_one_winner(fleet, VACANT, 13)
+    result = _has_one_winner(fleet, VACANT, 8)
+    _expect(result.messages < 3 * _SIZE, "OL1", result)
 
 
 def the_holder_is_dead(fleet):
@@ -91,7 +93,7 @@ def a_job_is_due(fleet):
 
 def the_ledgers_have_missed_the_holder(fleet):
     with fleet.without_announcements():
-        site = Site(fleet, DEAD_HOLDER, 5)
+        site = Site(fleet, DEAD_HOLDER, 4)
     result = site.run()
     _expect(result.winners == 1 and not result.errors, "OL1", result)
 
@@ -112,6 +114,26 @@ def the_first_turns_go_ahead(fleet):
     news_s = min(it.sent_s for it in site.parcels if it.way is Way.NEWS)
     senders = {it.source for it in site.parcels if it.way is Way.ASK and it.sent_s < news_s}
     _expect(senders == set(site.by_turn[:3]), "OL3", f"{len(senders)} nodes have asked before the news")
+
+
+def the_late_turns_accept_the_news(fleet):
+    site = Site(fleet, EXPIRED_LEASE, 1)
+    site.run()
+    asked = Counter(it.target for it in site.parcels if it.way is Way.ASK and it.source == site.last_spare)
+    _expect(max(asked.values()) == 1, "OL3", asked)
+
+
+def only_a_late_turn_takes_over_from_busy_voters(fleet):
+    site = Site(fleet, DEAD_HOLDER, 16)
+    result = site.run(site.last_spare)
+    _expect(result.winners == 1, "OL4", result)
+
+
+def only_a_late_turn_without_news_takes_over_from_busy_voters(fleet):
+    with fleet.without_announcements():
+        site = Site(fleet, DEAD_HOLDER, 16)
+    result = site.run(site.last_spare)
+    _expect(result.winners == 1, "OL4", result)
 
 
 def only_a_late_turn_competes(fleet):
@@ -180,6 +202,9 @@ SCENARIOS = (
     the_ledgers_have_missed_the_holder,
     the_queues_outlast_a_hang,
     the_first_turns_go_ahead,
+    the_late_turns_accept_the_news,
+    only_a_late_turn_takes_over_from_busy_voters,
+    only_a_late_turn_without_news_takes_over_from_busy_voters,
     only_a_late_turn_competes,
     only_a_late_turn_finds_the_voters_busy,
     a_ledger_has_missed_the_take_over,

@@ -4,8 +4,8 @@ After a failed run, its node waits instead, and goes last in the queue. Otherwis
 cron or the best priority would keep a job that always fails there.
 
 This is only a preference. The election still decides who runs a slot, so whatever cannot be found out in time
-simply ends the wait. But if the voters are busy, most nodes of a large cluster wait until the job has started
-elsewhere (`core/election/crowd.py`).
+simply ends the wait. But if the voters' queues have used up that time, most nodes of a large cluster go on
+waiting until the job has started elsewhere (`core/election/crowd.py`).
 """
 
 from contextlib import closing, suppress
@@ -14,7 +14,7 @@ from polity_cli.core.client.client import Client
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.history import merged
 from polity_cli.core.consensus.places import RoleQueue
-from polity_cli.core.consensus.tenure import VACANT, Tenure
+from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.crowd import give_way_if_busy
 from polity_cli.core.election.timing import HEAD_START_S
 from polity_cli.core.operations import own_voter
@@ -31,8 +31,6 @@ from polity_cli.system.log import logger
 from polity_cli.system.stop import Stop
 
 _OTHERS = "the other nodes"
-_MINUTE_S = 60.0
-"""A rare job gives way no longer than one that runs every minute."""
 _POLL_S = 1.0
 """How often to read the queue, because nothing announces that a favoured node has joined it.
 
@@ -61,20 +59,17 @@ class HeadStart:
         if left_s <= 0:
             return
         deadline = Deadline(min(HEAD_START_S, left_s / 2))
-        current, last = VACANT, None
         with suppress(NoQuorum, NotFounded):
             current, last = _from_ledger(session, spec, deadline) or self._from_quorum(
                 session, spec, deadline
             )
-        is_favoured = last is not None and last.node == session.node and last.is_good
-        if not is_favoured and _is_undecided(spec, current):
-            # The news is that the slot is used. A winner needs several more round trips for that.
-            give_way_if_busy(session, spec.role, min(left_s, _MINUTE_S), spec.ends_in)
-        with suppress(NoQuorum, NotFounded):
             if favoured := _favoured(session, last):
                 logger.debug("%s: giving %s a head start", spec.role, favoured)
                 outranks_another = self._wait(session, spec, current, priority, deadline)
                 self.goes_last = outranks_another and favoured == _OTHERS
+        if not deadline.left_s():
+            # The news is that the slot is used. A winner needs several more round trips for that.
+            give_way_if_busy(session, spec.role, left_s - HEAD_START_S, spec.ends_in)
 
     def _from_quorum(
         self, session: Session, spec: RunSpec, deadline: Deadline
