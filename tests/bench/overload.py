@@ -16,6 +16,7 @@ from tests.proofs.simulation.cron_fleet import (
     ALL_SITUATIONS,
     DEAD_HOLDER,
     EXPIRED_LEASE,
+    IDLE_HOLDER,
     JOB,
     LEASE_S,
     VACANT,
@@ -27,7 +28,8 @@ from tests.real.cluster.cron_run import cron_run
 from tests.real.cluster.slow_voter import SLOW_AGENT, set_service_time
 from tests.support.releases import LATEST, ROOT, exported, replace_agent
 
-OVERLOADS = VACANT, DEAD_HOLDER, EXPIRED_LEASE, JOB
+OVERLOADS = VACANT, DEAD_HOLDER, EXPIRED_LEASE, IDLE_HOLDER, JOB
+_SHORT_LEASE_S = 5
 _LOADS_S = 2, 3, 4, 6, 8, 10, 15, 20, 30
 _BEARABLE_S = 2
 """The load that the manual promises, with or without open connections."""
@@ -95,7 +97,7 @@ def _kill_holder(nodes, cases):
     holder = nodes.nodes[-1]
     for role, situation in cases:
         if situation in (DEAD_HOLDER, EXPIRED_LEASE):
-            options = ("--lease", "5") if situation == EXPIRED_LEASE else ()
+            options = ("--lease", str(_SHORT_LEASE_S)) if situation == EXPIRED_LEASE else ()
             assert holder.polity("elect", role, *options).returncode == OK
             time.sleep(0.5)  # announcements to many nodes have a limited rate
     time.sleep(2)
@@ -107,10 +109,14 @@ def _kill_holder(nodes, cases):
 
 
 def _run_case(nodes, role, situation, load_s, source):
-    voters, now_s = nodes.nodes[:VOTERS], time.time()
+    voters, group, now_s = nodes.nodes[:VOTERS], nodes.nodes, time.time()
     job_options = "--take-over", "--wait-for", "60"
     if situation == JOB:
         run_slot(nodes, nodes.nodes[-1:], role, now_s - 60, job_options, source)
+    if situation == IDLE_HOLDER:
+        *group, holder = nodes.nodes
+        assert holder.polity("elect", role, "--lease", str(_SHORT_LEASE_S)).returncode == OK
+        time.sleep(_SHORT_LEASE_S + 2)
     cron_run(nodes.nodes, "elect", "connections", "--quiet")
     await_calm()
     set_service_time(voters, load_s / (len(nodes.nodes) + 1))
@@ -118,9 +124,9 @@ def _run_case(nodes, role, situation, load_s, source):
         slot = run_slot(nodes, nodes.nodes, role, now_s, job_options, source)
         outcome = _Outcome(len(slot.nodes), slot.errors, slot.start_s)
     else:
-        options = ("--lease", str(LEASE_S)) if situation == EXPIRED_LEASE else ("--take-over",)
+        options = ("--lease", str(LEASE_S)) if situation in (EXPIRED_LEASE, IDLE_HOLDER) else ("--take-over",)
         with (nodes.cluster.folder / f"{role}.mail").open("w") as mail:
-            exits = cron_run(nodes.nodes, "elect", role, "--quiet", *options, source=source, output=mail)
+            exits = cron_run(group, "elect", role, "--quiet", *options, source=source, output=mail)
         wins_s = [it.after_s for it in exits if it.code == OK]
         outcome = _Outcome(
             len(wins_s), sum(it.code not in (OK, NO) for it in exits), min(wins_s, default=inf)

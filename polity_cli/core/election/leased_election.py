@@ -16,7 +16,7 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.consensus.uses import Kind, RoleUse
 from polity_cli.core.election import leases
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
-from polity_cli.core.election.crowd import PRESENT
+from polity_cli.core.election.crowd import PRESENT, give_way_if_busy
 from polity_cli.core.election.eligibility import check_may_renew, only_if_of, run_only_if
 from polity_cli.core.election.request import ElectionRequest
 from polity_cli.core.election.take_over import TakeOver
@@ -65,13 +65,18 @@ class LeasedElection(TakeOver):
         if leases.read_lease(session, attempt.seat, deadline).left_s:
             self.living.add(attempt.holder)
             return kept
-        try:
-            self.give_way_if_busy(attempt)
-        except TermEnded:
+        if self._gives_way_until_replaced(attempt):
             return None
         if not must_keep_asking(session, self._role, attempt.seat, old, deadline):
             return super().replace(request, lost, deadline)
         return self._replace_in_turn(request.role, lost, attempt) if self._has_lapsed(attempt) else kept
+
+    def _gives_way_until_replaced(self, attempt: TakeOverAttempt) -> bool:
+        """Leave busy voters to the first turns (`crowd.py`). Returns whether the term has ended meanwhile."""
+        if (attempt.seat, attempt.old.term) in self.past_turns:
+            return False  # a second wait could use up the time
+        has_waited = give_way_if_busy(self.session, attempt.seat, attempt.deadline.left_s(), attempt.is_news)
+        return has_waited and attempt.is_news(own_voter.confirmed(self.session, attempt.seat))
 
     def _has_lapsed(self, attempt: TakeOverAttempt) -> bool:
         lease_s = self._use.lease_s

@@ -21,7 +21,7 @@ from polity_cli.core.consensus.operation import Outcome, Verdict
 from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.core.election.absences import AbsenceTimer
 from polity_cli.core.election.attempt import TakeOverAttempt, TermEnded
-from polity_cli.core.election.crowd import PRESENT, give_way_if_busy, late_place, nodes_ahead
+from polity_cli.core.election.crowd import PRESENT, late_place, nodes_ahead
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.request import ElectionRequest
@@ -87,8 +87,6 @@ class TakeOver:
         """The holders that have shown a sign of life, although Serf shows them as gone."""
         self.past_turns: set[tuple[str, int]] = set()
         """The seats and terms for which `await_late_turn` has waited without news."""
-        self._has_given_way = False
-        """Whether this command has waited for the first turns. A second wait could use up its time."""
 
     def observe_also(self, holders: Iterable[str]) -> None:
         """Observe the holders of other seats too, so that a later seat need not wait for SETTLE_S again."""
@@ -120,22 +118,9 @@ class TakeOver:
             with suppress(_HolderReturned), waiting_for(f"its turn to replace {attempt.holder}"):
                 self.await_turn(attempt)
                 self.past_turns.add((attempt.seat, known.term))
-                self._has_given_way = True
         except TermEnded:
             return True
         return False
-
-    def give_way_if_busy(self, attempt: TakeOverAttempt) -> None:
-        """Leave busy voters to the first turns, once per command (`crowd.py`). Raises TermEnded."""
-
-        def is_news(known: Tenure) -> bool:
-            self._absences.observe(attempt.deadline)  # or the holder's absence would count from the start
-            return attempt.is_news(known)
-
-        left_s = attempt.deadline.left_s()
-        if not self._has_given_way and give_way_if_busy(self.session, attempt.seat, left_s, is_news):
-            self._has_given_way = True
-            attempt.check_news()
 
     def replace(self, request: ElectionRequest, lost: Outcome, deadline: Deadline) -> Outcome | None:
         """Return the final outcome of an election, or None if the holder's term has ended meanwhile.
@@ -152,7 +137,6 @@ class TakeOver:
         self._absences.add([attempt.holder])
         try:
             with waiting_for(f"confirmation that {attempt.holder} is gone"):
-                self.give_way_if_busy(attempt)
                 self._await_absence(attempt)
                 if cause := self._why_holder_stays(request.role, attempt):
                     return lost._replace(refusal=f"the role was not taken over, because {cause}")

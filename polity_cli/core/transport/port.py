@@ -106,6 +106,10 @@ class Network(Protocol):
         """How long voters currently take to answer, in seconds; 0 if not known yet."""
 
     @property
+    def agent_delay_s(self) -> float:
+        """How long the local agent has kept this session waiting, in seconds."""
+
+    @property
     def message_bytes(self) -> int:
         """The current size limit of a message to all voters."""
 

@@ -67,6 +67,10 @@ class SerfNetwork:
         self.undecodable = 0
 
     @property
+    def agent_delay_s(self) -> float:
+        return 0.0
+
+    @property
     def may_be_unsent(self) -> bool:
         return False
 

@@ -6,7 +6,8 @@ from math import inf
 from typing import ClassVar
 
 from polity_cli.core.client import session as session_module
-from polity_cli.core.election import crowd, eligibility, steps, take_over
+from polity_cli.core.election import crowd, eligibility, leased_election, steps, take_over
+from polity_cli.core.election.leased_election import LeasedElection
 from polity_cli.core.election.take_over import TakeOver
 from polity_cli.core.transport import direct
 from polity_cli.core.transport.direct import DirectNetwork
@@ -42,12 +43,7 @@ def everyone_competes_for_a_vacancy(patch):
 
 @bug(Overload("OL1", scenarios.the_holder_has_stopped_asking))
 def everyone_checks_an_expired_lease(patch):
-    patch.setattr(take_over, "give_way_if_busy", lambda *_: False)
-
-
-@bug(Overload("OL1", scenarios.the_ledgers_have_missed_the_holder))
-def everyone_checks_a_dead_holder(patch):
-    patch.setattr(take_over, "give_way_if_busy", lambda *_: False)
+    patch.setattr(leased_election, "give_way_if_busy", lambda *_: False)
 
 
 @bug(Overload("OL1", scenarios.a_job_is_due))
@@ -108,12 +104,7 @@ def a_late_turn_gives_way_until_its_deadline(patch):
 
 @bug(Overload("OL4", scenarios.only_a_late_turn_takes_over_from_busy_voters))
 def a_late_turn_gives_way_twice(patch):
-    _edit(patch, TakeOver, "give_way_if_busy", "not self._has_given_way and ", "")
-
-
-@bug(Overload("OL4", scenarios.only_a_late_turn_without_news_takes_over_from_busy_voters))
-def the_holder_is_not_observed_while_a_node_gives_way(patch):
-    _edit(patch, TakeOver, "give_way_if_busy", "self._absences.observe(attempt.deadline)", "pass")
+    _edit(patch, LeasedElection, "_gives_way_until_replaced", "in self.past_turns", "in ()")
 
 
 @bug(Overload("OL5", scenarios.a_ledger_has_missed_the_take_over))

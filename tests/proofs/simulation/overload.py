@@ -124,14 +124,7 @@ def the_late_turns_accept_the_news(fleet):
 
 
 def only_a_late_turn_takes_over_from_busy_voters(fleet):
-    site = Site(fleet, DEAD_HOLDER, 16)
-    result = site.run(site.last_spare)
-    _expect(result.winners == 1, "OL4", result)
-
-
-def only_a_late_turn_without_news_takes_over_from_busy_voters(fleet):
-    with fleet.without_announcements():
-        site = Site(fleet, DEAD_HOLDER, 16)
+    site = Site(fleet, EXPIRED_LEASE, 20)
     result = site.run(site.last_spare)
     _expect(result.winners == 1, "OL4", result)
 
@@ -204,7 +197,6 @@ SCENARIOS = (
     the_first_turns_go_ahead,
     the_late_turns_accept_the_news,
     only_a_late_turn_takes_over_from_busy_voters,
-    only_a_late_turn_without_news_takes_over_from_busy_voters,
     only_a_late_turn_competes,
     only_a_late_turn_finds_the_voters_busy,
     a_ledger_has_missed_the_take_over,

@@ -3,6 +3,8 @@
 import asyncio
 import threading
 
+import pytest
+
 from polity_cli.core.consensus import messages as m
 from polity_cli.core.consensus.ballot import ZERO
 from polity_cli.core.consensus.tenure import VACANT
@@ -94,4 +96,27 @@ def test_after_a_long_wait_queries_are_dropped_but_votes_are_not(monkeypatch):
         assert await asyncio.gather(*answers) == [b"", b"vote", READ]
         thread.stop()
 
+    asyncio.run(check())
+
+
+@pytest.mark.parametrize(("read_s", "answers"), [(0.0, [READ] * 3), (0.1, [READ, b"", b""])])
+def test_a_read_is_dropped_early_only_if_the_reads_themselves_are_slow(monkeypatch, read_s, answers):
+    class SlowVoter(Voter):
+        def answer_all(self, messages, reply_bytes):
+            answered = super().answer_all(messages, reply_bytes)
+            now_s[0] += read_s if messages == [READ] else 4.5
+            return answered
+
+    async def check():
+        voter = SlowVoter()
+        thread = VoterThread("voter", lambda: voter, per_commit=10, most_queued=10)
+        ask(thread, b"vote")
+        await asyncio.to_thread(voter.started.wait, 20)
+        reads = [ask(thread, READ) for _ in range(3)]
+        voter.disk.set()
+        assert await asyncio.gather(*reads) == answers
+        thread.stop()
+
+    now_s = [0.0]
+    replace_source(monkeypatch, monotonic=lambda: now_s[0])
     asyncio.run(check())
