@@ -120,6 +120,8 @@ def blue_green_without_hook(group):
     blue = group.members
     green = group.launch(3)
     group.settle()
+    if all(instance in group.voters() for instance in green):
+        return  # they are in other zones than the old voters, so they have a quorum, and need no rescue
     with work_through_rescue(group, green, group.members):
         group.fleet.terminate(*blue, is_orderly=True)
         group.resume_elections(RESCUE)
