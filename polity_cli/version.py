@@ -1,3 +1,3 @@
 """Defines the version number that the packages and `polity --version` use."""
 
-__version__ = "0.15.0.dev0"
+__version__ = "0.15.0"
