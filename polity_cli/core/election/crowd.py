@@ -20,7 +20,6 @@ from polity_cli.errors import LedgerError
 from polity_cli.serf.member_status import MemberStatus
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
-lazy from polity_cli.core.voter import handler
 
 PRESENT = MemberStatus.ALIVE, MemberStatus.LEAVING
 """The statuses of a node that is not gone."""
@@ -77,12 +76,7 @@ def store_missed_news(session: Session, seat: str, probe: VacancyProbe) -> None:
     """
     voter_list = session.voter_list()
     found = probe.register_of(seat, voter_list)
-    if (
-        found is None
-        or session.ledger is None
-        or found.tenure.term <= own_voter.confirmed(session, seat).term
-    ):
-        return
-    news = Announce(voter_list.polity, voter_list.epoch, seat, found.accepted, found.tenure)
-    with suppress(LedgerError):  # the election does not depend on it
-        handler.respond(session.ledger, news, b"")
+    if found is not None and found.tenure.term > own_voter.confirmed(session, seat).term:
+        news = Announce(voter_list.polity, voter_list.epoch, seat, found.accepted, found.tenure)
+        with suppress(LedgerError):  # the election does not depend on it
+            own_voter.store(session, news)

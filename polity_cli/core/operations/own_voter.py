@@ -1,4 +1,4 @@
-"""Reads the local voter's state, which may be out of date, without contacting other nodes.
+"""Accesses the local voter's state, which may be out of date, without contacting other nodes.
 
 Without a readable ledger, the functions return empty results (see `LedgerReader`). All may raise LedgerError.
 """
@@ -18,11 +18,12 @@ from polity_cli.core.client.local import (
 from polity_cli.core.client.session import Session
 from polity_cli.core.consensus.acceptor import VoterIdentity
 from polity_cli.core.consensus.history import HistoryEntry
-from polity_cli.core.consensus.messages import Leased, Register
+from polity_cli.core.consensus.messages import Announce, Leased, Register
 from polity_cli.core.consensus.names import composed
 from polity_cli.core.consensus.tenure import MAX_TERM, VACANT, Tenure
 from polity_cli.core.consensus.voter_list import VoterList
 from polity_cli.errors import LedgerError
+lazy from polity_cli.core.voter import handler
 
 
 def has_ledger(session: Session) -> bool:
@@ -61,6 +62,12 @@ def has_batch(session: Session, rounds: range, size: int) -> bool:
 def confirmed(session: Session, name: str) -> Tenure:
     """Return the latest tenure that the voter knows to be chosen."""
     return session.ledger_reader.read(lambda ledger: ledger.register(name).confirmed, VACANT)
+
+
+def store(session: Session, news: Announce) -> None:
+    """Give the voter an announcement that it has missed."""
+    if session.ledger is not None:
+        handler.respond(session.ledger, news, b"")
 
 
 def latest(session: Session, name: str) -> Tenure:
