@@ -171,7 +171,7 @@ def all_candidates_have_the_same_turn(patch):
     patch.setattr(election, "turn_s", lambda *_: 0.0)
 
 
-@bug(Turns("E10", turns.all_compete))
+@bug(Turns("E10", turns.all_compete_in_close_turns))
 def the_late_turns_do_not_wait_for_the_first(patch):
     patch.setattr(election, "LATE_TURN_S", 0.0)
 

@@ -5,7 +5,7 @@ Five nodes vote, and every node has an agent. The holder is dead when the candid
     E10  at most three candidates of a crowd query a dead holder, and none that could not replace it
     E11  a holder is replaced only after the candidate has observed its absence for 5 seconds without a break
     E12  a holder keeps its role if it is drained while a candidate waits for its answer
-    E13  no turn starts more than 5 seconds after the first, and seats share the 5 seconds of observation
+    E13  no turn starts more than 10 seconds after the first, and seats share the 5 seconds of observation
     E14  exactly one candidate wins, and the others exit soon after that
     E15  a candidate polls Serf only for the voters and the holders
 """
@@ -106,6 +106,11 @@ class _Crowd(TakeOverRace):
         self.on_poll()
         return members_filtered(name=name)
 
+    def without_crowd_delay(self):
+        """Let the late turns follow the first ones closely, as in a small cluster or with a short timeout."""
+        self.patch.setattr(election, "CROWD_DELAY_S", 0.0)
+        return self
+
     def drain_holder(self, session):
         assert session.elect(mark_of(HOLDER), as_node=HOLDER).verdict is Verdict.WON
 
@@ -130,6 +135,10 @@ def all_compete(make):
     crowd.check_one_winner()
     if len(crowd.exited_s) < len(nodes) or max(crowd.exited_s.values()) > min(crowd.won_s.values()) + 1.5:
         raise Violation("E14: a candidate kept waiting after the term had ended")
+
+
+def all_compete_in_close_turns(make):
+    all_compete(lambda nodes: make(nodes).without_crowd_delay())
 
 
 def all_compete_as_another_user(make):
@@ -159,7 +168,7 @@ def the_holders_host_is_silent(make):
             current().sleep(deadline.left_s())
         return iter(())
 
-    crowd = make(SMALL)
+    crowd = make(SMALL).without_crowd_delay()
     crowd.patch.setattr(Client.dialer, "ask_agents", ask_agents)
     crowd.compete(crowd.in_order_of_turns())
     crowd.check_queries(3)
@@ -194,7 +203,7 @@ def the_holder_is_drained_during_the_query(make):
 
 
 def the_holder_returns_before_a_late_turn(make):
-    crowd = make(SMALL)
+    crowd = make(SMALL).without_crowd_delay()
     back_s = crowd.rng.uniform(5.5, 7.5)
     crowd.after(back_s, crowd.cluster.revive, HOLDER)
     crowd.after(back_s + 1, crowd.cluster.kill, HOLDER)
@@ -246,12 +255,13 @@ def the_last_node_competes_alone(make):
     last = crowd.in_order_of_turns()[-1]
     crowd.compete([last])
     crowd.check_one_winner()
-    if crowd.queried_s[last] > 10.5:
+    if crowd.queried_s[last] > 15:
         raise Violation(f"E13: the last turn started after {crowd.queried_s[last]:.1f} s")
 
 
 SCENARIOS = (
     all_compete,
+    all_compete_in_close_turns,
     all_compete_as_another_user,
     one_group_competes,
     the_holders_host_is_silent,
