@@ -234,7 +234,7 @@ def a_candidate_relies_on_the_voters_earlier_answers(patch):
     _skip_objections(patch, after_query=True)
 
 
-@bug(Turns("E13", turns.the_last_node_competes_alone))
+@bug(Turns("E13", turns.the_last_node_competes_alone_in_close_turns))
 def a_turn_starts_arbitrarily_late(patch):
     patch.setattr(election, "LAST_TURN_S", inf)
 

@@ -250,13 +250,17 @@ def two_holders_die_together(make):
         raise Violation("E13: the candidate has waited for each seat's holder separately")
 
 
-def the_last_node_competes_alone(make):
+def the_last_node_competes_alone(make, latest_s=15):
     crowd = make(NODES)
     last = crowd.in_order_of_turns()[-1]
     crowd.compete([last])
     crowd.check_one_winner()
-    if crowd.queried_s[last] > 15:
+    if crowd.queried_s[last] > latest_s:
         raise Violation(f"E13: the last turn started after {crowd.queried_s[last]:.1f} s")
+
+
+def the_last_node_competes_alone_in_close_turns(make):
+    the_last_node_competes_alone(lambda nodes: make(nodes).without_crowd_delay(), latest_s=10.5)
 
 
 SCENARIOS = (
@@ -273,6 +277,7 @@ SCENARIOS = (
     the_second_holder_dies_later,
     two_holders_die_together,
     the_last_node_competes_alone,
+    the_last_node_competes_alone_in_close_turns,
 )
 
 
