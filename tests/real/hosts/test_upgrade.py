@@ -21,11 +21,11 @@ from tests.support.releases import LATEST
 pytestmark = [pytest.mark.release, pytest.mark.timeout(1800)]  # the tests build and download packages
 PIPX = "export PIPX_HOME=/opt/pipx PIPX_BIN_DIR=/usr/local/bin"
 ADDRESS = "10.0.0.100"
-SERVER = """import socket
-client, _ = socket.create_server(("", 7000)).accept()
-while data := client.recv(1):
-    client.send(data)
+SERVER = """use IO::Socket::INET;
+my $client = IO::Socket::INET->new(LocalPort => 7000, Listen => 1, ReuseAddr => 1)->accept;
+while (sysread $client, my $data, 1) { syswrite $client, $data }
 """
+"""An echo server. A fresh Debian has Perl, but no Python."""
 WORK = "echo $POLITY_ROLE $POLITY_NODE >>/run/shared/starts; until test -e /run/shared/done; do sleep 1; done"
 JOB, LOCK = "polity job run batch", "polity run migration --lease 20 -- work"
 
@@ -71,8 +71,8 @@ def check_upgrade(site, upgrade):
     """Start work with the installed release, and run the shell command `upgrade` on one host at a time."""
     db1, db2, db3 = site.hosts
     assert db1.do("polity --version") != f"polity {__version__}\n"
-    (site.shared / "server.py").write_text(SERVER)
-    install(site, "web.service", "[Service]\nExecStart=python3 /run/shared/server.py\n")
+    (site.shared / "server.pl").write_text(SERVER)
+    install(site, "web.service", "[Service]\nExecStart=perl /run/shared/server.pl\n")
     for host in (db1, db2):
         fake_watchdog.install_without_tests(host)
         host.do(f"polity service add web --ip {ADDRESS}/24 --fence watchdog --timeout 60")
