@@ -183,10 +183,14 @@ class Session:
         return self._network.answer_s
 
     @property
+    def is_direct(self) -> bool:
+        """Whether requests currently reach a quorum without Serf."""
+        return self.has_agent and self._network.is_direct
+
+    @property
     def queue_s(self) -> float:
         """How much longer the latest request has taken than idle voters would need."""
-        is_direct = self.has_agent and self._network.is_direct
-        return max(0.0, self.voters.took_s - (_DIRECT_ANSWER_S if is_direct else ANSWER_S))
+        return max(0.0, self.voters.took_s - (_DIRECT_ANSWER_S if self.is_direct else ANSWER_S))
 
     @property
     def undecodable_answers(self) -> int:

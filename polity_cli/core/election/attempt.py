@@ -11,6 +11,7 @@ from polity_cli.core.consensus.work_locks import lock_of
 from polity_cli.core.election.leases import read_lease
 from polity_cli.core.election.proposals import release_for_drain, replace_holder
 from polity_cli.core.election.request import ElectionRequest
+from polity_cli.core.election.timing import OBSERVE_EVERY_S
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.direct_reads import read_directly
 from polity_cli.core.operations.drains import drained, is_drained
@@ -22,8 +23,6 @@ from polity_cli.hints import WAIT_LONGER
 from polity_cli.system.clock import Deadline
 from polity_cli.system.waits import waiting_for
 
-OBSERVE_EVERY_S = 0.5
-"""The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
 _REQUESTS_PER_STEP = 6
 """The most requests to the voters that one step of a take-over normally needs."""
 

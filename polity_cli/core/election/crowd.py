@@ -13,6 +13,7 @@ from polity_cli.core.client.session import Session
 from polity_cli.core.client.vacancy_probe import VacancyProbe
 from polity_cli.core.consensus.messages import Announce
 from polity_cli.core.consensus.tenure import Tenure
+from polity_cli.core.election.timing import EARLY_TURNS_S, OBSERVE_EVERY_S
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.gate import leave_gate
 from polity_cli.core.transport.slow_agent import FEW_NODES
@@ -23,11 +24,9 @@ from polity_cli.system.waits import waiting_for
 
 PRESENT = MemberStatus.ALIVE, MemberStatus.LEAVING
 """The statuses of a node that is not gone."""
-_FIRST_TURNS = 3
 _ROUND_TRIPS_TO_WIN = 20
 _LONGEST_WAIT_S = 30.0
 """A request that has spanned an outage says little about the queues, however much time the command has."""
-_LOOK_EVERY_S = 0.5
 
 
 def nodes_ahead(node: str, present: Collection[str], role: str) -> int:
@@ -49,7 +48,7 @@ def late_place(session: Session, seat: str) -> int:
     """Return `nodes_ahead` if this node has a late turn in a large cluster, and otherwise 0."""
     present = [node.name for node in session.last_members or session.members() if node.status in PRESENT]
     ahead = nodes_ahead(session.node, present, seat) if len(present) > FEW_NODES else 0
-    return ahead if ahead >= _FIRST_TURNS else 0
+    return ahead if ahead >= len(EARLY_TURNS_S) else 0
 
 
 def give_way_if_busy(session: Session, seat: str, left_s: float, is_news: Callable[[Tenure], bool]) -> bool:
@@ -64,7 +63,7 @@ def give_way_if_busy(session: Session, seat: str, left_s: float, is_news: Callab
     deadline = Deadline(min(min(place, _ROUND_TRIPS_TO_WIN) * session.queue_s, left_s / 2, _LONGEST_WAIT_S))
     with waiting_for("its turn, because the voters are busy"):
         while not is_news(own_voter.confirmed(session, seat)) and round(deadline.left_s(), 3):
-            if session.stop.wait(min(_LOOK_EVERY_S, deadline.left_s())):
+            if session.stop.wait(min(OBSERVE_EVERY_S, deadline.left_s())):
                 break
     return True
 

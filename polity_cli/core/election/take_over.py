@@ -25,9 +25,8 @@ from polity_cli.core.election.crowd import PRESENT, late_place, nodes_ahead
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.request import ElectionRequest
-from polity_cli.core.election.timing import SETTLE_S
+from polity_cli.core.election.timing import EARLY_TURNS_S, SETTLE_S
 from polity_cli.core.operations import own_voter
-from polity_cli.core.operations.direct_reads import is_direct
 from polity_cli.core.operations.holder_probe import probe_holder
 from polity_cli.core.transport.port import ANSWER_S
 from polity_cli.core.transport.questions import Body
@@ -49,8 +48,6 @@ SAME_RUN_S = 10.0
 
 One run of a cron job starts on all nodes within this time. A win in the previous run does not count.
 """
-EARLY_TURNS_S = 0.0, 0.75, 1.0
-"""When the first three turns start. They overlap, so that a small cluster does not wait for an idle node."""
 LATE_TURN_S = 2.5
 """When the fourth turn starts. By then the first candidate has asked the holder and replaced it."""
 _DOUBLING_S = 0.5
@@ -230,7 +227,7 @@ class TakeOver:
         attempt.check_term()
 
         # 1. The voters' objections save the steps below. Through Serf, they cost more queries than that.
-        if (is_direct(session) or policy) and (objection := attempt.objection()):
+        if (session.is_direct or policy) and (objection := attempt.objection()):
             return objection
 
         # 2. A direct connection reaches an agent whose Serf has stopped.
@@ -270,7 +267,7 @@ class TakeOver:
     def _check_unchanged(self, attempt: TakeOverAttempt) -> None:
         """Raise _HolderReturned or TermEnded. The term is not worth another Serf query."""
         self._gone_since_s(attempt)
-        if is_direct(self.session):
+        if self.session.is_direct:
             attempt.check_term()
         else:
             attempt.check_news()

@@ -16,3 +16,7 @@ HEAD_START_S = 5.0
 
 It covers the spread of cron's starts and a slow election, and is short compared with a minute.
 """
+OBSERVE_EVERY_S = 0.5
+"""The polling interval of a waiting candidate. Serf needs ten times as long to call a node failed."""
+EARLY_TURNS_S = 0.0, 0.75, 1.0
+"""When the first three turns start. They overlap, so that a small cluster does not wait for an idle node."""

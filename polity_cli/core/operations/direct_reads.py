@@ -8,11 +8,6 @@ from polity_cli.core.consensus.tenure import Tenure
 from polity_cli.system.clock import Deadline
 
 
-def is_direct(session: Session) -> bool:
-    """Return whether the session's requests currently reach a quorum without Serf."""
-    return session.has_agent and session.connections.network.is_direct
-
-
 def is_patient(session: Session) -> bool:
     """Return whether the session waits for a slow agent to keep load off Serf."""
     return session.voters.is_patient
@@ -36,7 +31,7 @@ def is_agent_hung(session: Session) -> bool:
 
 def read_directly(session: Session, name: str, deadline: Deadline) -> Tenure | None:
     """Return a role's tenure, or None if no quorum answers in time over direct connections."""
-    if not is_direct(session):
+    if not session.is_direct:
         return None
     with avoiding_serf(session):
         return session.query(name, deadline=deadline).tenure
