@@ -197,7 +197,7 @@ def test_roles_may_have_long_and_unusual_names(nodes: DevCluster) -> None:
     assert {role: reported.get(role) for role in NAMES} == dict.fromkeys(NAMES, ("n3", 1, "quorum"))
 
 
-@pytest.mark.slow
+@pytest.mark.alone  # beside other clusters, a hook can miss the time limit of a query
 def test_node_and_role_names_of_128_bytes_work(cluster: ClusterFactory) -> None:
     nodes = bootstrapped(cluster(3, voters="hook", name_prefix="n" * 127))
     role, (holder, *_) = "r" * 128, nodes.nodes
