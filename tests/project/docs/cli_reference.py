@@ -79,7 +79,7 @@ _PAGES = {
     "succeed": "../operations/hooks.md#automatic-failover",
     "pin": "../operations/maintenance.md#pinning-a-service",
     "job history": "../guides/jobs.md#checking-results-and-output",
-    "job logs": "../guides/jobs.md#checking-results-and-output",
+    "job logs": "../guides/jobs.md#finding-out-why-a-job-failed",
     "upgrade": "../operations/upgrading.md",
     "protect": "../operations/security.md#protecting-an-existing-node",
     "rotate-key": "../operations/nodes.md#rotating-the-encryption-key",
