@@ -28,9 +28,9 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
         host.install("/usr/local/bin/run-backup", JOB, mode=0o755)
     (add,) = commands(PAGE, "Adding a job")
     on_all(site, add.replace(" --retries 2 ", " --lease 4 "))  # no retries; the default lease is 51 s
-    (check,) = commands(PAGE, "Checking results and output")
-    (start,) = commands(PAGE, "Starting a job manually")
-    (listing,) = commands(PAGE, "If a job did not run")
+    (history,) = commands(PAGE, "Checking results and output")
+    start, listing = commands(PAGE, "Finding out why a job failed")
+    check = "polity job logs backup"
     started = site.shared / "started"
     started.touch()
 
@@ -40,12 +40,15 @@ def test_the_job_runs_once_and_is_repeated_only_by_hand(new_site: Sites) -> None
     assert idle.run(start).returncode == 3
     site.plug_in(db1)
     wait_for(lambda: "is running" in db1.run(check).stdout, 30, "the returned node to report the job")
+    assert "running" in db1.run(history).stdout
 
     site.pull_plug(worker)
     wait_for(lambda: "was interrupted" in db1.run(check).stdout, 60, "the job to count as cut off")
+    assert f"may be missing, because {worker.name} is down" in db1.run(history).stderr
     (site.shared / "may-end").touch()
     assert "timer" not in db1.do(listing), "it has started with the boot"
     assert started.read_text().split() == [worker.name]
     db1.do(start)
     assert started.read_text().split() == [worker.name, "db1"]
     db1.do(check)
+    assert db1.run(history).stdout.rstrip().endswith("done")
