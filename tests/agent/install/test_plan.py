@@ -128,9 +128,10 @@ def test_the_agent_loses_neither_the_systems_file_nor_one_that_cron_cannot_find(
     ],
 )
 def test_root_saves_its_settings_and_token_where_they_take_effect(
-    node, config_files, monkeypatch, system, own, changed
+    node, home, config_files, monkeypatch, system, own, changed
 ):
     monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr("polity_cli.core.config.environment.standard_state_dir", lambda _: f"{home}/state")
     path = config_files(system, own)[changed]
     monkeypatch.setattr(saved_settings, "SYSTEM_CONFIG", config_files(None, None)[0])
     assert node.install(SERF) == "--vote --expect 3"
