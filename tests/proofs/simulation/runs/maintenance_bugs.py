@@ -302,7 +302,8 @@ def _exempt_before_win(patch: Patch) -> None:
         step("n0", 4.0, 1.0, stalls=(Stall("renew", 6.0),)),
         service("n1", 1.5),
         Incident(2.0, "n1", Kind.RECALL),
-        drain_of("n0", 3.0, stalls=(Stall("list_leases", 6.0),)),
+        # The first listing only looks for the leases of elections.
+        drain_of("n0", 3.0, stalls=(Stall("list_leases", 0.0), Stall("list_leases", 6.0))),
     ),
     Bug.ONE_LOOK,
 )
