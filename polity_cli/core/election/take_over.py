@@ -25,7 +25,14 @@ from polity_cli.core.election.crowd import PRESENT, late_place, nodes_ahead
 from polity_cli.core.election.eligibility import only_if_of, run_only_if
 from polity_cli.core.election.leases import lease_still_runs, read_lease
 from polity_cli.core.election.request import ElectionRequest
-from polity_cli.core.election.timing import EARLY_TURNS_S, SETTLE_S
+from polity_cli.core.election.timing import (
+    CROWD_DELAY_S,
+    EARLY_TURNS_S,
+    LAST_TURN_S,
+    LATE_TURN_S,
+    SETTLE_S,
+    TURN_DOUBLING_S,
+)
 from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.holder_probe import probe_holder
 from polity_cli.core.transport.port import ANSWER_S
@@ -48,14 +55,6 @@ SAME_RUN_S = 10.0
 
 One run of a cron job starts on all nodes within this time. A win in the previous run does not count.
 """
-LATE_TURN_S = 2.5
-"""When the fourth turn starts. By then the first candidate has asked the holder and replaced it."""
-_DOUBLING_S = 0.5
-"""After that, the number of nodes whose turn has come doubles in this time."""
-LAST_TURN_S = 5.0
-"""The doubling ends here, so that the checks of all turns fit into the default timeout."""
-CROWD_DELAY_S = 4.5
-"""In a large cluster, the late turns start this much later, so that even slow first turns finish."""
 
 
 class _HolderReturned(Exception):
@@ -303,7 +302,7 @@ def turn_s(node: str, present: Collection[str], role: str, limit_s: float = math
     ahead = nodes_ahead(node, present, role)
     if ahead < len(EARLY_TURNS_S):
         return EARLY_TURNS_S[ahead]
-    late_s = min(LATE_TURN_S + _DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
+    late_s = min(LATE_TURN_S + TURN_DOUBLING_S * math.log2(ahead / len(EARLY_TURNS_S)), LAST_TURN_S)
     crowd_s = max(0.0, min(CROWD_DELAY_S, limit_s - LAST_TURN_S)) if len(present) > FEW_NODES else 0.0
     return late_s + crowd_s
 

@@ -13,8 +13,7 @@ from collections import Counter
 from functools import partial
 
 from polity_cli.core.election.crowd import nodes_ahead
-from polity_cli.core.election.take_over import CROWD_DELAY_S, LAST_TURN_S
-from polity_cli.core.election.timing import SETTLE_S
+from polity_cli.core.election.timing import CROWD_DELAY_S, LAST_TURN_S, SETTLE_S
 from polity_cli.core.transport.exchange.silence import HUNG_S
 from polity_cli.core.transport.port import ANSWER_S
 from tests.proofs.checkers.operation import Violation
