@@ -59,14 +59,14 @@ def test_a_rerun_repeats_a_failed_slot_but_not_a_successful_one(nodes: DevCluste
     assert [row["attempt"] for row in ask(n3, "slots", "rerun", code=0)["slots"]] == [1, 2, 3]
     out, said = run(n2, *line, "--", "echo", "again", code=0)
     assert out == ""
-    assert re.match(r"polity: nothing was started: attempt 3 for .* on n2 exited with status 0", said)
+    assert re.match(r"polity: nothing was started: attempt 3 of .* on n2\) exited with status 0", said)
 
 
 def test_a_rerun_leaves_a_running_attempt_and_a_later_slot_alone(nodes: DevCluster) -> None:
     n1, n2, _ = nodes.nodes
     with running(n1, "busy rerun", "--slot-id", "2", "--", "sh", "-c", "echo; exec sleep 100") as first:
         first.stdout.readline()
-        for slot, why in (("2", "on n1 is running"), ("1", "has already moved on to the slot 2")):
+        for slot, why in (("2", "on n1) is running"), ("1", "has already moved on to the slot 2")):
             assert why in run(n2, "run", "busy rerun", "--slot-id", slot, "--rerun", "--", "true", code=3)[1]
 
 

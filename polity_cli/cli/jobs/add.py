@@ -62,7 +62,7 @@ def add(
 ) -> int:
     """Schedule CMD to run on one node of the cluster. Run the same command on each node that may run the job.
 
-    ROLE is the name of the job. For root, polity installs the systemd timer polity-job@ROLE. For the user of
+    JOB is the name of the job. For root, polity installs the systemd timer polity-job@JOB. For the user of
     `polity agent`, and for root without systemd, it adds an entry to the user's crontab.
 
     polity prints the stored definition and the next three run times. To change a job, run `add` again with

@@ -31,7 +31,7 @@ class JobCommand(RunCommand):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self.params[:0] = [
-            _param_of_run("role"),
+            click.Argument(["role"], metavar="JOB"),
             click.Argument(["argv"], metavar="[CMD...]", nargs=-1, type=click.UNPROCESSED),
             click.Option(
                 ["--at"],
@@ -77,9 +77,8 @@ class JobCommand(RunCommand):
             ),
             click.Option(
                 ["--with", "with_service"],
-                metavar="ROLE",
-                help="Run CMD only on the node where the service ROLE is up, and stop CMD if the service "
-                "moves.",
+                metavar="SERVICE",
+                help="Run CMD only on the node where SERVICE is up, and stop CMD if the service moves.",
             ),
             click.Option(
                 ["--cron-environment/--no-cron-environment"],
@@ -109,7 +108,7 @@ class JobCommand(RunCommand):
                 metavar="ADDRESS",
                 help="Mail any output to these comma-separated addresses. '' mails nobody.",
             ),
-            *map(_param_of_run, RUN_OPTIONS),
+            *map(_option_of_run, RUN_OPTIONS),
             click.Option(
                 ["--env-file"],
                 metavar="FILE",
@@ -119,12 +118,11 @@ class JobCommand(RunCommand):
         ]
 
 
-def _param_of_run(name: str) -> click.Parameter:
-    """Copy a parameter of `polity run`, removing a prefix such as "With a slot: " from its help."""
-    param = copy(next(param for param in run.params if param.name == name))
-    if isinstance(param, click.Option):
-        param.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda match: match[1].upper(), param.help or "")
-    return param
+def _option_of_run(name: str) -> click.Option:
+    """Copy an option of `polity run`, removing a prefix such as "With a slot: " from its help."""
+    option = copy(next(each for each in run.params if isinstance(each, click.Option) and each.name == name))
+    option.help = re.sub(r"^(?:With|For) [^:.]+: (.)", lambda match: match[1].upper(), option.help or "")
+    return option
 
 
 def _env_of(role: str, env: Sequence[str], env_file: str | None) -> tuple[str, ...]:

@@ -29,7 +29,7 @@ from polity_cli.jobs.schedulers.scheduler import Scheduler
     },
     example="polity job remove backup",
 )
-@click.argument("role")
+@click.argument("role", metavar="JOB")
 @click.option("--interrupt", "interrupts", is_flag=True, help="Stop the job's command if it is running here.")
 @dry_run_option
 @json_option

@@ -41,7 +41,7 @@ _STDOUT, _STDERR = 1, 2
     },
     example="polity job run backup",
 )
-@click.argument("role")
+@click.argument("role", metavar="JOB")
 @json_option
 def run(role: str, as_json: bool) -> int:
     """Run a job on this node now, show its output, and exit with its exit code.

@@ -140,8 +140,7 @@ def _failure_problems(facts: RoleFacts) -> Iterator[Problem]:
     if not failures:
         return
     run = failures[0]
-    where = f" on {run.node}" if run.node else ""
-    text = f"{facts.role} (slot {run.slot}{where}) {run.how_it_ended}"
+    text = f"{run.title(facts.role)} {run.how_it_ended}"
     if len(failures) > 1:
         text += f"; {len(failures)} attempts in a row have failed"
     kind = ProblemKind.FAILED if run.fate is SlotOutcome.ENDED else ProblemKind.CUT_OFF
@@ -202,7 +201,7 @@ def _lost_result_warning(facts: RoleFacts) -> Iterator[Problem]:
     ended = _ended_runs(facts)
     if not facts.use or not ended or ended[0].fate is not SlotOutcome.UNKNOWN:
         return
-    text = f"{facts.role} (slot {ended[0].slot}) may not have finished: the voters no longer have its result"
+    text = f"{ended[0].title(facts.role)} may not have finished: the voters no longer have its result"
     hint = "check the job's own output. The next run clears this"
     if slot_time(ended[0].slot) is not None:
         hint += f". To repeat it now, {_start_hint(facts, ended[0].node)}"
@@ -218,7 +217,7 @@ def _stopped_children_warning(facts: RoleFacts) -> Iterator[Problem]:
     if not any(report.work.children_ended_in == run.recorded for report in facts.reported):
         return
     text = (
-        f"{facts.role} (slot {run.slot} on {run.node}) left background processes that polity had to stop, "
+        f"{run.title(facts.role)} left background processes that polity had to stop, "
         "so the job may be incomplete"
     )
     hint = (
@@ -261,7 +260,7 @@ def _future_slot_problem(facts: RoleFacts, now_s: float) -> Problem | None:
         "time"
     )
     hint = (
-        "first correct the clocks. A used time slot cannot be reset, so if you cannot wait, set the job up "
+        "first correct the clocks. A job cannot go back in time, so if you cannot wait, set the job up "
         f"under a new name on all nodes and remove {role} with {_retiring_command(facts)}"
     )
     return Problem(Level.ERROR, ProblemKind.FUTURE_SLOT, role, text, hint)
@@ -292,10 +291,7 @@ def _overrun_problem(facts: RoleFacts, schedule: ReportedSchedule) -> Problem | 
     latest = schedule.times.latest
     if not is_after(latest, run.slot) or not schedule.expects(latest, facts):
         return None
-    text = (
-        f"{facts.role} is still running on {run.node} for the slot {run.slot}, although its next run "
-        f"({latest}) is due"
-    )
+    text = f"{run.title(facts.role)} is still running, although its next run ({latest}) is due"
     recall = recall_command(facts.seats[0].name, facts.seats[0].tenure)
     hint = f"check the job on {run.node}. If it is hanging, stop it with `{recall}`"
     if facts.origin != Origin.TIMER:  # only an added job reports its options
@@ -326,12 +322,11 @@ def _missed_run_problem(
 def _missed_hint(facts: RoleFacts) -> str:
     seat = facts.seats[0]
     if may_expire(seat.tenure) and not seat.idle:
-        return f"the role is in use by another command on {seat.tenure.holder}"
+        return f"another command uses the job's name on {seat.tenure.holder}"
     if not seat.tenure.is_vacant:
         recall = recall_command(seat.name, seat.tenure)
         return (
-            f"{seat.tenure.holder} still holds the job's role. If the job is not running there, run "
-            f"`{recall}`"
+            f"the job is still assigned to {seat.tenure.holder}. If it is not running there, run `{recall}`"
         )
     has_timer = facts.origin == Origin.TIMER and not _is_in_crontab(facts)
     where = "`journalctl -u 'polity-job*'` on its nodes" if has_timer else "the crontabs and cron's mail"

@@ -264,7 +264,7 @@ class Evacuation:
                     return MoveDeferred(_why_waiting(wait))
             return self._recall(session, role, tenure, reason)
         if tenure.has_used_slot:
-            return MoveDeferred(f"is still running for the slot {tenure.slot}")
+            return MoveDeferred(f"is still running (run for {tenure.slot})")
         kind = work_of_holder(session, role, tenure, kind)
         if kind is not Kind.SERVICE:
             return _RUNNING_JOB if kind is Kind.JOB else _wait_for_lock(session, tenure)

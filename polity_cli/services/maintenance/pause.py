@@ -262,7 +262,7 @@ class Pause:
             return None
         text = f"{seat} is not paused: it is still running on {held.holder}"
         if held.has_used_slot:
-            return Obstacle(f"{text} for the slot {held.slot}", _WAIT_OR_FORCE)
+            return Obstacle(f"{text} (run for {held.slot})", _WAIT_OR_FORCE)
         recorded = read_use_view(session, seat, held, operation_deadline()).kind_of(seat)
         kind = work_of_holder(session, seat, held, recorded)
         if kind is Kind.SERVICE:

@@ -1,5 +1,7 @@
 """Each state and each warning that the status can report."""
 
+import re
+
 import pytest
 
 from polity_cli.core.consensus import endings
@@ -106,6 +108,13 @@ def test_a_job_gets_the_expected_state_and_errors(state, facts, now_s):
     assert kinds(work, Level.WARNING) == ["unknown_result"] * is_result_lost
 
 
+@pytest.mark.parametrize(("state", "facts", "now_s"), JOBS.values(), ids=JOBS)
+def test_the_problems_of_a_job_need_no_knowledge_of_slots_terms_or_roles(state, facts, now_s):
+    for problem in evaluate([facts], now_s).problems:
+        without_commands = re.sub("`[^`]*`", "", f"{problem.text} {problem.hint}")
+        assert not re.search(r"\b(slot|term|role)s?\b", without_commands)
+
+
 WARNINGS = {
     "no standby": (["no_standby"], service(held("db1"), waiting=[])),
     "an unknown queue": ([], service(held("db1"), waiting=None)),
@@ -198,11 +207,11 @@ def test_a_service_works_while_one_of_its_seats_does():
         ),
         (
             job(code=7),
-            "backup (slot 2026-11-24T03:00Z on db2) exited with status 7 after 60 s",
+            "backup (run for 2026-11-24T03:00Z on db2) exited with status 7 after 60 s",
             "--rerun",
         ),
         (job(slot=YESTERDAY), "backup did not run at 2026-11-24T03:00Z (schedule '0 3 * * *')", "cron"),
-        (job(code=7, role="a; reboot"), "a; reboot (slot", " 'a; reboot' -- COMMAND`"),
+        (job(code=7, role="a; reboot"), "a; reboot (run for", " 'a; reboot' -- COMMAND`"),
     ],
 )
 def test_an_error_reports_its_cause_and_the_fix(facts, text, hint):

@@ -157,7 +157,7 @@ def test_with_hooks_a_job_is_retried_on_another_node_and_one_node_reports(cluste
         first, last = sorted(result_of(run, 120) for run in runs)
     assert first == ("1\n", "", OK)
     assert (last[0], last[2]) == ("2\n", 7)
-    assert last[1].startswith("polity: attempt 2 for the slot 20")
+    assert last[1].startswith("polity: attempt 2 of job (run for 20")
 
 
 @pytest.mark.slow

@@ -35,7 +35,7 @@ def test_a_drain_moves_a_service_to_an_eligible_standby_and_waits_for_the_rest(c
         (tmp_path / "unfit-n2").touch()
         with n2.popen("drain", "n1", "--reason", "new <kernel>") as first:
             work.await_starts("web", ["n1", "n3"])
-            await_message(first, "backup is still running for the slot")
+            await_message(first, "backup is still running (run for ")
             work.finish()
             assert end(job)[0] == 0
             await_message(first, "n1 is drained, but solo has no other standby")

@@ -72,7 +72,7 @@ def test_a_running_job_finishes_and_later_slots_are_skipped(cluster, tmp_path):
     with Workload(tmp_path, n3) as work:
         job = work.job(n1, "backup", "--slot", line_of(30))
         with n2.popen("pause", "backup") as pause:
-            await_message(pause, "backup is not paused: it is still running on n1 for the slot")
+            await_message(pause, "backup is not paused: it is still running on n1 (run for ")
             work.finish()
             assert (end(job)[0], end(pause)[0]) == (0, 0)
     for options in (

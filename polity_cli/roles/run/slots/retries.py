@@ -107,8 +107,7 @@ def _is_unfinished(run: SlotRun) -> bool:
 
 def described(role: str, run: SlotRun) -> str:
     """Describe an attempt and its result for a message."""
-    where = f" on {run.node}" if run.node else ""
-    return f"attempt {run.attempt} for the slot {run.slot} of {role}{where} {run.how_it_ended}"
+    return f"attempt {run.attempt} of {run.title(role)} {run.how_it_ended}"
 
 
 class SlotProgress(NamedTuple):

@@ -109,6 +109,11 @@ class SlotRun(NamedTuple):
         """The slot as the voters record it, including the suffix of a retry."""
         return attempt_slot(self.slot, self.attempt)
 
+    def title(self, role: str) -> str:
+        """Name the run in a message, for a reader who knows jobs and nodes, but not slots."""
+        where = f" on {self.node}" if self.node else ""
+        return f"{role} (run for {self.slot}{where})"
+
     @property
     def how_it_ended(self) -> str:
         """The outcome as a verb phrase, for example "is running"."""

@@ -50,7 +50,7 @@ def test_each_node_tries_once_and_the_last_one_reports(agents: bool) -> None:
     simulation = night(codes=(7,), agents=agents)
     nodes = nodes_of(simulation)
     assert sorted(nodes) == list(NODES)
-    said = f"polity: attempt 3 for the slot {SLOT} of leader on {nodes[-1]} exited with status 7 after 2 s"
+    said = f"polity: attempt 3 of leader (run for {SLOT} on {nodes[-1]}) exited with status 7 after 2 s"
     assert simulation.reports == {nodes[-1]: (7, said)}
 
 
