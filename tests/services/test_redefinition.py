@@ -280,7 +280,7 @@ def test_a_job_keeps_its_time_zone_if_the_machine_gets_another(node, monkeypatch
 
 
 @pytest.mark.parametrize(
-    ("set_at", "cause"), [(1, "is Asia/Tokyo"), (2**32, "was set to Asia/Tokyo after the job was added")]
+    ("set_at", "cause"), [(1, ""), (2**32, ", and /etc/localtime has changed since the job was added")]
 )
 def test_the_refusal_says_whether_the_machines_zone_has_changed(node, monkeypatch, tmp_path, set_at, cause):
     monkeypatch.setattr(job_options, "zone_name", lambda: "Asia/Tokyo")
@@ -288,7 +288,7 @@ def test_the_refusal_says_whether_the_machines_zone_has_changed(node, monkeypatc
     (zone_file := tmp_path / "localtime").touch()
     os.utime(zone_file, (set_at, set_at))
     monkeypatch.setattr(time_zone, "ZONE_FILE", str(zone_file))
-    assert f"this machine's time zone {cause}" in refusal(node, f"{BACKUP} true")[0]
+    assert refusal(node, f"{BACKUP} true")[0].endswith(f"this machine's time zone is Asia/Tokyo{cause}")
 
 
 def test_the_commands_of_the_readme_and_the_job_guide_can_be_run_in_order(node, monkeypatch):

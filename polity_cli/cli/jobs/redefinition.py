@@ -8,7 +8,7 @@ from polity_cli.jobs.definitions.comparison import stored_options
 from polity_cli.jobs.definitions.definition import JobDefinition, variables_in
 from polity_cli.jobs.schedulers.names import name_of
 from polity_cli.jobs.schedulers.scheduler import Scheduler
-from polity_cli.roles.run.slots.time_zone import is_zone_newer_than
+from polity_cli.roles.run.slots.time_zone import ZONE_FILE, is_zone_newer_than
 from polity_cli.services.redefinition import StoredOption, omission_error, omitted_options
 
 _KEPT_OPTIONS = {"--cron-environment", "--cron-umask"}
@@ -37,9 +37,11 @@ def check_nothing_omitted(scheduler: Scheduler, new: JobDefinition, typed_argv: 
 
 def _zone_cause(scheduler: Scheduler, new: JobDefinition) -> str:
     """Explain the job's --time-zone, which the user may never have typed."""
+    cause = f"; this machine's time zone is {new.schedule.zone}"
     if is_zone_newer_than(scheduler.definition_path(name_of(new.role))):
-        return f"; this machine's time zone was set to {new.schedule.zone} after the job was added"
-    return f"; this machine's time zone is {new.schedule.zone}"
+        # An update of tzdata also replaces the file, so this does not prove that the zone was another one.
+        cause += f", and {ZONE_FILE} has changed since the job was added"
+    return cause
 
 
 def _given_options(typed: Sequence[TypedOption]) -> set[str]:
