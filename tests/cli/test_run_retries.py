@@ -66,7 +66,7 @@ def test_a_rerun_leaves_a_running_attempt_and_a_later_slot_alone(nodes: DevClust
     n1, n2, _ = nodes.nodes
     with running(n1, "busy rerun", "--slot-id", "2", "--", "sh", "-c", "echo; exec sleep 100") as first:
         first.stdout.readline()
-        for slot, why in (("2", "on n1) is running"), ("1", "has already moved on to the slot 2")):
+        for slot, why in (("2", "on n1) is running"), ("1", "has already moved on to the run for 2")):
             assert why in run(n2, "run", "busy rerun", "--slot-id", slot, "--rerun", "--", "true", code=3)[1]
 
 
@@ -100,7 +100,7 @@ def test_a_hung_job_does_not_suppress_the_error_for_the_next_slot(nodes: DevClus
         hung.stdout.readline()
         out, said = run(n2, "run", "hung", *minutes_ago(1), *QUIET, *work, code=0)
     assert out == ""
-    assert re.match(r"polity: nothing was started for the slot \S+ of hung: n1 holds hung", said)
+    assert re.match(r"polity: nothing was started for hung \(run for \S+\): n1 holds hung", said)
 
 
 def test_an_ineligible_node_reports_a_slot_only_if_no_node_starts_it(

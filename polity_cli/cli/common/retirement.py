@@ -21,11 +21,11 @@ def retire(invocation: Invocation, role: str, options: Mapping[str, str]) -> tup
     except PolityError as error:  # the removal itself needs no cluster
         removal = RoleRemoval(obstacle=str(error))
     if removal.is_retired:
-        return True, f"No other node has {role}, so the role is retired."
+        return True, f"No other node has {role}, so it is retired."
     if removal.nodes:
         return False, f"{role} is still set up on {', '.join(removal.nodes)}."
     forget = f"polity forget {shell_word(role)}"
     return False, (
-        f"The role {role} is not retired: {removal.obstacle}. After you have removed it from all nodes, run "
+        f"{role} is not retired: {removal.obstacle}. After you have removed it from all nodes, run "
         f"`{forget}`."
     )

@@ -139,7 +139,7 @@ def _report_end(ended: Ended, runs: CommandRuns, spec: RunSpec) -> None:
 
 def _report_unused_slot(runs: CommandRuns) -> None:
     if slot := runs.free_slot:
-        terminal.say(f"  the slot {slot.name} is still free")
+        terminal.say(f"  the run for {slot.plain_name} can still be started")
 
 
 def _report_failure(

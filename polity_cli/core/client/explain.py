@@ -137,7 +137,7 @@ def paused(role: str, tenure: Tenure) -> Paused:
         "`polity status` shows when and why it was paused; to continue, run `polity resume "
         f"{shell_word(role)}`"
     )
-    return Paused(f"{role} is paused (term {tenure.term})", holder=PAUSED, term=tenure.term, hint=hint)
+    return Paused(f"{role} is paused", holder=PAUSED, term=tenure.term, hint=hint)
 
 
 def gone_word(tenure: Tenure, members: Collection[Node]) -> str:

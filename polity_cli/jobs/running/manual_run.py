@@ -42,5 +42,5 @@ def as_manual_run(spec: RunSpec, settings: Settings) -> RunSpec:
     ):
         name = slot_for(session, spec.role, name, Deadline(spec.timeout_s))
     reason = spec.reason or "started by hand"
-    slot = Slot(name, spec.slot.line, is_manual=True)
+    slot = Slot(name, spec.slot.line, is_added=True, is_manual=True)
     return spec._replace(slot=slot, wait=False, wait_for_s=inf, reason=reason)

@@ -42,6 +42,7 @@ def _run_of(job: JobDefinition, leaves_daemons: bool) -> RunSpec:
         start_within_s=duration_s("start_within", inf),
         retries=int(job.options.get("retries", 0)),
         retry_delay_s=duration_s("retry_delay", RETRY_DELAY_S),
+        is_added=True,
     )
     check_seats(job.role, 1, slot.name)
     bounds = Bounds()

@@ -102,6 +102,9 @@ def _holder_gone_problem(facts: RoleFacts, seat: SeatFacts) -> Problem:
     elif seat.is_kept or (facts.use is not None and facts.use.kind is Kind.LOCK):
         text += "; the lock's command may have failed"  # only that node knows whether the lock has halted
         hint = f"check what the command has done on {node}. If the other nodes may continue, {release}"
+    elif seat.tenure.has_used_slot:
+        text = f"{node} was running {seat.name}{seat.gone}"
+        hint = f"if that node will not come back, end the run with `{recall_command(seat.name, seat.tenure)}`"
     else:
         hint = f"if that node will not come back, {release}"
     return Problem(Level.WARNING, ProblemKind.HOLDER_GONE, facts.role, text, hint, down_holder=node)

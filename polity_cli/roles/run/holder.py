@@ -165,6 +165,9 @@ class Holder:
                 text = f"contact with the voters is restored: {self._node} still holds {self._spec.role}"
                 self._notices.append(Notice(INFO, text, self._contact_losses))
             self._is_unconfirmed = False
+        elif self._spec.is_job:
+            recalled = "it was recalled, for example by a forced drain or pause"
+            self.lose(recalled if answer.is_vacant else f"{answer.holder} has taken it over", now_s)
         else:
             holder = f"{answer.holder} holds it" if answer.holder else "it is vacant"
             self.lose(f"{holder} (term {answer.term})", now_s)

@@ -157,6 +157,8 @@ class Slot(NamedTuple):
     retries: int = 0
     """The maximum number of retries after the first attempt."""
     retry_delay_s: float = RETRY_DELAY_S
+    is_added: bool = False
+    """Whether the job is from `polity job add`, so that hints name the `polity job` commands."""
     is_rerun: bool = False
     """Whether the user has requested one more attempt with --rerun."""
     is_manual: bool = False
@@ -177,6 +179,12 @@ class Slot(NamedTuple):
 def slot_name(slot: Slot | None) -> str:
     """Return the value that messages and reports use for a slot, or for its absence."""
     return slot.name if slot else NO_SLOT
+
+
+def run_title(role: str, slot: str, node: str | None = None) -> str:
+    """Name a job's run in a message, for a reader who knows jobs and nodes, but not slots or terms."""
+    where = f" on {node}" if node else ""
+    return f"{role} (run for {split_attempt(slot)[0]}{where})"
 
 
 class RunSpec(NamedTuple):

@@ -108,7 +108,10 @@ def test_a_job_gets_the_expected_state_and_errors(state, facts, now_s):
     assert kinds(work, Level.WARNING) == ["unknown_result"] * is_result_lost
 
 
-@pytest.mark.parametrize(("state", "facts", "now_s"), JOBS.values(), ids=JOBS)
+DEAD_NODE = "running", job(SlotOutcome.RUNNING, gone=", and is failed in Serf"), NOW
+
+
+@pytest.mark.parametrize(("state", "facts", "now_s"), [*JOBS.values(), DEAD_NODE], ids=[*JOBS, "dead node"])
 def test_the_problems_of_a_job_need_no_knowledge_of_slots_terms_or_roles(state, facts, now_s):
     for problem in evaluate([facts], now_s).problems:
         without_commands = re.sub("`[^`]*`", "", f"{problem.text} {problem.hint}")

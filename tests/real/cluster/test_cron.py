@@ -95,7 +95,7 @@ def test_only_the_run_for_the_latest_slot_waits_for_a_busy_role(shared_nodes, tm
             )
             for run in waiting[:2]:
                 said = run.communicate()[1]
-                assert said.startswith("polity: nothing was started for the slot 20"), said
+                assert said.startswith("polity: nothing was started for job (run for 20"), said
                 assert said.endswith("Z, which is now waiting on this node\n"), said
         busy.write_text("end\n")
         last = [run.communicate(timeout=60) for *_, run in runs.values()]

@@ -86,7 +86,7 @@ def test_a_running_job_finishes_and_later_slots_are_skipped(cluster, tmp_path):
         with running(n2, "backup", *options, "--conflict-exit-code", "0", "--", "touch", str(ran)) as skipped:
             code, out, err = end(skipped)
         assert (code, out) == (0, "")
-        assert "nothing was started for the slot 9999: backup is paused" in err
+        assert "nothing was started for backup (run for 9999): backup is paused" in err
     by_hand = run_on(
         n2, "run", "backup", "--slot", line, "--rerun", "--conflict-exit-code", "0", "--", "true"
     )

@@ -130,7 +130,7 @@ def test_a_command_receives_its_term_and_returns_its_exit_code(shared: DevCluste
     script.chmod(0o755)
     with running(n1, "report", "--slot-id", "1", "--report", str(report), "--", str(script)) as run:
         ended, _, err = end(run)
-    assert (ended, "the slot 1 is still free" in err) == (126, True)
+    assert (ended, "the run for 1 can still be started" in err) == (126, True)
     assert json.loads(report.read_text())["given_back"]
     with running(n2, "report", "--slot-id", "1", "--", "echo", "ran") as run:
         assert end(run) == (OK, "ran\n", ""), "the slot is free for others"
@@ -617,6 +617,17 @@ def test_a_signal_ends_the_wait_for_a_quorum_to_release_the_role(nodes: DevClust
         assert run.wait(10) == 5
 
 
+def test_a_recalled_job_is_reported_without_its_slot_or_term(shared: DevCluster, tmp_path: Path) -> None:
+    n1, n2, _ = shared.nodes
+    started = tmp_path / "started"
+    with running(n1, "dump", "--slot-id", "7", "--", *clock(started)) as run:
+        pid_in(started)
+        assert ask(n2, "recall", "dump").code == OK
+        code, _, err = end(run)
+    why = "it was recalled, for example by a forced drain or pause"
+    assert (code, err) == (LOST, f"polity: dump (run for 7 on n1) is being stopped: {why}\n")
+
+
 def test_the_command_of_a_paused_runner_is_stopped(
     shared: DevCluster, tmp_path: Path, tty: tuple[str, ...]
 ) -> None:
@@ -741,7 +752,7 @@ def test_slot_ids_run_in_order_and_do_not_wait(nodes: DevCluster, tmp_path: Path
     for slot, code in (("2027-W1", NO), ("2027-W2", OK)):
         with running(n1, "job", "--slot-id", slot, "--report", str(report), "--", "true") as run:
             ended, _, err = end(run)
-        assert (ended, "the slot 2027-W1 of job was not completed: its command was interrupted" in err) == (
+        assert (ended, "job (run for 2027-W1) was not completed: its command was interrupted" in err) == (
             code,
             code == NO,
         )

@@ -121,7 +121,7 @@ def test_root_moves_a_users_crontab_into_timers_and_renames_a_job(site_of):
         "nap": "added",
         "slow": "removed",
     }
-    assert "role is retired" in apply(db2, renamed, "--prune")["jobs"][-1]["details"][0]
+    assert "so it is retired" in apply(db2, renamed, "--prune")["jobs"][-1]["details"][0]
     assert "slow" not in db1.do("ls -R /etc/systemd/system; polity job list")
 
 

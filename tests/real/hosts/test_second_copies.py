@@ -120,7 +120,7 @@ def test_a_removal_during_a_rename_keeps_the_guards(site):
     assert answer(db3, "service remove wiki")["guarded"]
     db2.do("systemctl stop polity-service@wiki; polity resume wiki")
     said = db2.do("polity service remove wiki")
-    assert ("the role is retired" in said, "pages is still set up on db1" in said) == (True, True)
+    assert ("so it is retired" in said, "pages is still set up on db1" in said) == (True, True)
     db2.do("systemctl start wiki")
     assert active(site, "wiki") == [db1]
     remove_everywhere(site, "wiki")

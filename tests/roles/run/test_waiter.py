@@ -46,10 +46,10 @@ def test_runs_for_a_cron_line_do_not_pile_up_while_the_agent_is_down(tmp_path):
     for waiting in (first, last):
         fail(waiting, why)
     fail(first, why, has_role=True)  # it has won its role meanwhile
-    with pytest.raises(SlotTaken, match="for the slot 2026-12-21T03:00Z of job: no Serf agent") as caught:
+    with pytest.raises(SlotTaken, match=r"job \(run for 2026-12-21T03:00Z\): no Serf agent") as caught:
         fail(first, why)
     assert (
-        caught.value.hint == "this run was skipped in favour of the later slot 2026-12-21T04:00Z, "
+        caught.value.hint == "this run was skipped in favour of the one for 2026-12-21T04:00Z, "
         "which is now waiting on this node"
     )
     fail(last, why)

@@ -33,7 +33,7 @@ from polity_cli.roles.run.process.watchdog_link import WatchdogLink, environment
 from polity_cli.roles.run.reasons import TIMED_OUT_CODE
 from polity_cli.roles.run.run_locks import RunLock
 from polity_cli.roles.run.shutdown import with_stop_cause
-from polity_cli.roles.run.spec import RunSpec
+from polity_cli.roles.run.spec import RunSpec, run_title
 from polity_cli.roles.run.stages import Confirmed
 from polity_cli.roles.run.work import Ended, RunWork
 from polity_cli.system import processes
@@ -478,6 +478,10 @@ class Runner:
     def _report_loss(self) -> None:
         held = self._held
         consequence = "is being stopped" if self._ended is None else "was not started"
+        if slot := held.spec.slot:
+            title = run_title(held.spec.role, slot.name, held.node)
+            logger.error("%s %s: %s", title, consequence, self._holder.lost)
+            return
         logger.error(
             "%s has lost %s (term %d): %s. The command %s",
             held.node,

@@ -12,7 +12,7 @@ from polity_cli.roles.run.frontend import Frontend
 from polity_cli.roles.run.held_role import HeldRole
 from polity_cli.roles.run.holder import TOO_OLD
 from polity_cli.roles.run.reporter import Reporter
-from polity_cli.roles.run.spec import RunSpec, slot_name
+from polity_cli.roles.run.spec import RunSpec, run_title, slot_name
 from polity_cli.roles.run.stages import RunProgress
 from polity_cli.roles.run.work import Ended
 from polity_cli.system.log import logger
@@ -156,11 +156,17 @@ class Releaser:
                     held.note_end()
                     held.lock.note_idle(exit_code if self._spec.is_job else None)
             self._frontend.report(
-                f"could not release {held.spec.role} (term {held.tenure.term}): {error}",
-                hint="polity keeps retrying on this node; to release the role manually, run `polity resign "
+                f"could not {_release_text(held)}: {error}",
+                hint="polity keeps retrying on this node; to do it manually, run `polity resign "
                 f"{shell_word(held.spec.role)}`",
                 is_urgent=True,
             )
+
+
+def _release_text(held: HeldRole) -> str:
+    if slot := held.spec.slot:
+        return f"record the end of {run_title(held.spec.role, slot.name)}"
+    return f"release {held.spec.role} (term {held.tenure.term})"
 
 
 def _was_taken_away(ended: Ended) -> bool:

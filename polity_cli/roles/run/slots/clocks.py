@@ -15,7 +15,7 @@ from polity_cli.core.wire.report import REPORT, NodeReport
 from polity_cli.errors import SerfError, SlotTaken, Unfit
 from polity_cli.roles.run.slots.attempts import split_attempt
 from polity_cli.roles.run.slots.cron import cron_zone, is_on_schedule, is_same_run, slot_of, time_of
-from polity_cli.roles.run.slots.runs import MAY_TAKE_S
+from polity_cli.roles.run.slots.runs import MAY_TAKE_S, skip_message
 from polity_cli.roles.run.slots.time_zone import zone_name
 from polity_cli.roles.run.spec import RunSpec, Slot
 from polity_cli.system.clock import Deadline, utc
@@ -40,10 +40,12 @@ def check_not_run_in_other_zone(session: Session, spec: RunSpec, current: Tenure
     use = uses.read(session, spec.role, Deadline(spec.query_timeout_s), trust_ledger=False)
     used, _ = split_attempt(current.slot)
     if use is not None and is_same_run(slot.plain_name, slot.line, cron_zone(), used, use):
+        why = (
+            f"it was already started at the same local time in {use.zone} ({used}), but {session.node} uses "
+            f"{zone_name() or 'another time zone'}"
+        )
         raise SlotTaken(
-            f"nothing was started for the slot {slot.plain_name} of {spec.role}: it was already started at "
-            f"the same local time in {use.zone} (slot {used}), but {session.node} uses "
-            f"{zone_name() or 'another time zone'}",
+            skip_message(spec.role, slot.name, why),
             is_news=True,
             hint="use the same time zone on all nodes that have this job, and restart cron after a change",
         )
@@ -63,9 +65,10 @@ def future_slot(session: Session, role: str, slot: Slot, used: str, deadline: De
     is_undecided = len(behind) == agreeing or len(behind) < min(2, len(voters))
     if is_undecided and _is_next_slot(slot, used):
         return None
+    voters_time = utc(int(max(behind)))
+    why = f"this node's clock appears to be ahead, because the time on the voters is only {voters_time}"
     return Unfit(
-        f"nothing was started for the slot {slot.plain_name} of {role}: this node's clock appears to be "
-        f"ahead, because the time on the voters is only {utc(int(max(behind)))}",
+        skip_message(role, slot.name, why),
         hint=f"correct the clock of {session.node}; check it with `timedatectl`",
     )
 

@@ -38,6 +38,7 @@ from polity_cli.errors import (
     NotFit,
     NotFounded,
     OutcomeUnknown,
+    Paused,
     PolityError,
     SerfError,
     SlotTaken,
@@ -57,6 +58,7 @@ from polity_cli.roles.run.slots.runs import (
     age_s,
     read_log,
     refusal,
+    skip_message,
     slot_runs,
     with_lease_expiry,
 )
@@ -103,6 +105,13 @@ def has_failed(run: SlotRun) -> bool:
 def _is_unfinished(run: SlotRun) -> bool:
     """Return whether the command exited with 0, but polity had to stop its background processes."""
     return run.ending.cause is Cause.DETACHED
+
+
+def _obstacle_text(obstacle: PolityError, slot: Slot) -> str:
+    """Explain why a run could not start. For an added job, use the words of its history."""
+    if slot.is_added and isinstance(obstacle, LostElection) and not isinstance(obstacle, Paused):
+        return f"the previous run is still active on {obstacle.holder}"
+    return str(obstacle)
 
 
 def described(role: str, run: SlotRun) -> str:
@@ -235,7 +244,7 @@ class Attempts:
                         return used
                 if monotonic() >= until_s:
                     return SlotSkipped(
-                        f"nothing was started for the slot {self._slot.plain_name} of {spec.role}: {why}",
+                        skip_message(spec.role, self._slot.name, _obstacle_text(why, self._slot)),
                         obstacle=why,
                         hint=why.hint if isinstance(why, NotFit) else self._hint(),
                     )
@@ -456,7 +465,8 @@ class Attempts:
         current = split_attempt(self.progress.tenure.slot)[0]
         if current == self._slot.name:
             return ""
-        return f"{self._spec.role} has already moved on to the slot {current}"
+        return f"{self._spec.role} has already moved on to the run for {current}"
 
     def _hint(self) -> str:
-        return f"run `polity slots {shell_word(self._spec.role)}` to see past and current runs"
+        command = "job history" if self._slot.is_added else "slots"
+        return f"run `polity {command} {shell_word(self._spec.role)}` to see past and current runs"

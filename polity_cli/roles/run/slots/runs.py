@@ -15,7 +15,7 @@ from typing import NamedTuple
 from polity_cli.core.client.explain import slot_taken
 from polity_cli.core.client.role_names import answered
 from polity_cli.core.client.session import Session
-from polity_cli.core.consensus.endings import NO_ENDING, Cause, Ending
+from polity_cli.core.consensus.endings import LEFT_HELD, NO_ENDING, Cause, Ending
 from polity_cli.core.consensus.history import HistoryEntry, merged
 from polity_cli.core.consensus.slot import NO_SLOT, is_after, order_of
 from polity_cli.core.consensus.tenure import MAX_TERM, PAUSED, Tenure
@@ -23,10 +23,11 @@ from polity_cli.core.operations import own_voter
 from polity_cli.core.operations.waiters import has_voting_ledger
 from polity_cli.errors import NoQuorum, NotFounded, PolityError, SerfError, SlotTaken
 from polity_cli.hints import ITS_COMMAND, Hint
+from polity_cli.roles.run.reasons import WHY_LEFT_HELD
 from polity_cli.roles.run.slots.attempts import attempt_slot, split_attempt
 from polity_cli.roles.run.slots.cron import is_on_schedule, latest_slots, time_of
 from polity_cli.roles.run.slots.slot_user import SlotUser, command_digest, split_note
-from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot, slot_name
+from polity_cli.roles.run.spec import QUERY_TIMEOUT_S, RunSpec, Slot, run_title, slot_name
 from polity_cli.roles.run.takeover import lease_is_over
 from polity_cli.system.clock import Deadline, time, utc
 from polity_cli.system.shell import shell_word
@@ -63,12 +64,17 @@ class SlotSkipped(SlotTaken):
         self.obstacle = obstacle
 
 
+def skip_message(role: str, slot: str, why: str) -> str:
+    """Return the message for a run that this node has skipped."""
+    return f"nothing was started for {run_title(role, slot)}: {why}"
+
+
 def slot_paused_error(spec: RunSpec, tenure: Tenure) -> SlotPaused | None:
     """Return the error for a slot that is skipped because `tenure` is a pause."""
     if not spec.slot or not spec.is_skipped_in(tenure):
         return None
     return SlotPaused(
-        f"nothing was started for the slot {spec.slot.plain_name}: {spec.role} is paused",
+        skip_message(spec.role, spec.slot.name, f"{spec.role} is paused"),
         # A schedule has a next time after the pause, but nothing brings an ID back.
         is_news=spec.slot.is_rerun or not spec.slot.line,
         hint="run `polity status` to see when and why it was paused",
@@ -110,14 +116,13 @@ class SlotRun(NamedTuple):
         return attempt_slot(self.slot, self.attempt)
 
     def title(self, role: str) -> str:
-        """Name the run in a message, for a reader who knows jobs and nodes, but not slots."""
-        where = f" on {self.node}" if self.node else ""
-        return f"{role} (run for {self.slot}{where})"
+        return run_title(role, self.slot, self.node)
 
     @property
     def how_it_ended(self) -> str:
         """The outcome as a verb phrase, for example "is running"."""
-        why = f": {self.reason}" if self.reason else ""
+        reason = WHY_LEFT_HELD if self.reason == LEFT_HELD else self.reason
+        why = f": {reason}" if reason else ""
         match self.fate:
             case SlotOutcome.RUNNING:
                 return "is running"
@@ -137,7 +142,8 @@ class SlotRun(NamedTuple):
         if self.begun_at is None or self.ended_at is None:
             return ""
         seconds = max(0, self.ended_at - self.begun_at)
-        if self.ending.cause is Cause.LEASE_OVER:  # a failover may come a day after the node died
+        # A failover or a late release may come a day after the node died.
+        if self.ending.cause is Cause.LEASE_OVER or self.reason == LEFT_HELD:
             return f" after at most {seconds} s"
         return f" after {seconds} s"
 
@@ -316,16 +322,16 @@ def is_too_old(slot: Slot) -> bool:
 
 def too_old(role: str, slot: Slot) -> SlotTaken:
     """Return the error for a slot whose --start-within limit has passed."""
-    how = (
-        f"use `polity job run {shell_word(role)}`"
-        if slot.is_catch_up
-        else "repeat the command manually with --rerun"
-    )
+    why = f"it was due {age_s(slot.plain_name):.0f} s ago, and --start-within is {slot.start_within_s:.10g} s"
     return SlotSkipped(
-        f"nothing was started for the slot {slot.plain_name} of {role}: it was due "
-        f"{age_s(slot.plain_name):.0f} s ago, and --start-within is {slot.start_within_s:.10g} s",
-        hint=f"to run it anyway, {how}",
+        skip_message(role, slot.name, why), hint=f"to run it anyway, {_how_to_run(role, slot)}"
     )
+
+
+def _how_to_run(role: str, slot: Slot) -> str:
+    if slot.is_added:
+        return f"use `polity job run {shell_word(role)}`"
+    return "repeat the command manually with --rerun"
 
 
 def why_lost(runs: Sequence[SlotRun], slot: str) -> str:
@@ -441,26 +447,26 @@ def _incomplete_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> Sl
     if not why:
         return None
     hint = Hint(
-        "to run it again, repeat the command manually with --rerun" if slot.line else RETRY_ID_ADVICE,
+        f"to run it again, {_how_to_run(role, slot)}" if slot.line else RETRY_ID_ADVICE,
         for_library="to try again, hold the role without a slot",
     )
-    if runs[0].slot != slot.name:
+    if runs[0].slot != slot.name and not slot.is_added:
         # `shell_word` already adds "--" before such a name.
         dashes = "" if role.startswith("-") else " --"
         hint = Hint(
             f"to run it anyway, omit the slot: `polity run {shell_word(role) + dashes} ...`",
             for_library="to run it anyway, hold the role without a slot",
         )
-    return SlotTaken(f"the slot {slot.name} of {role} was not completed: " + why, is_news=True, hint=hint)
+    return SlotTaken(f"{run_title(role, slot.name)} was not completed: " + why, is_news=True, hint=hint)
 
 
 def _later_slot_error(runs: Sequence[SlotRun], role: str, slot: Slot) -> SlotTaken | None:
     """Return the error for a slot that has no recorded run, and sorts before the latest one."""
     if not slot.line:
         return None  # `retries.py` reports it, after reading the log again if that has failed here.
+    why = f"the later run for {runs[0].slot} has already started, and this one is not recorded"
     return SlotTaken(
-        f"nothing was started for the slot {slot.name} of {role}: the later slot {runs[0].recorded} has "
-        "already been used, and no run is recorded for this one",
+        skip_message(role, slot.name, why),
         is_news=True,
         hint="if the schedule is new, the job will run at its next scheduled time. Otherwise, compare the "
         "clocks and time zones of the nodes",

@@ -6,7 +6,7 @@ from polity_cli.errors import (
     SlotTaken,
 )
 from polity_cli.hints import ANOTHER_RUN
-from polity_cli.roles.run.slots.runs import SHARED_ROLE_HINT
+from polity_cli.roles.run.slots.runs import SHARED_ROLE_HINT, skip_message
 from polity_cli.roles.run.slots.slot_lock import SlotLock, slot_lock_of
 from polity_cli.roles.run.spec import RunSpec
 
@@ -32,16 +32,16 @@ class WaitingSlot:
             return
         if other == slot:
             raise SlotTaken(
-                ANOTHER_RUN + f" of {role} is already waiting on this node for the slot {slot}",
+                ANOTHER_RUN + f" of {role} is already waiting on this node for {slot}",
                 is_news=True,
                 hint=SHARED_ROLE_HINT,
             )
         if other:
             raise SlotTaken(
-                f"nothing was started for the slot {slot} of {role}: {why}",
+                skip_message(role, slot, str(why)),
                 is_news=True,
-                hint=f"this run was skipped in favour of the later slot {other}, which is now waiting on "
-                "this node",
+                hint=f"this run was skipped in favour of the one for {other}, which is now waiting on this "
+                "node",
             )
 
     def close(self) -> None:

@@ -39,7 +39,7 @@ def play(tmp_path):
     def play(*events, codes=(0,), retries=0, shape="3", **options):
         earlier = RunPlan(1.0, "n0")  # only a known role can be paused
         schedule = plan_of(earlier, *events, shape=shape)._replace(has_direct_way=True)
-        options = (("is_catch_up", True), *options.items())
+        options = (("is_added", True), ("is_catch_up", True), *options.items())
         simulation = Boots(Script(schedule, codes, retries, line="0 3 * * *", options=options), str(tmp_path))
         simulation.environment.started_at = SLOT_AT - DUE_S
         simulation.span_s = DUE_S + 200

@@ -145,4 +145,4 @@ def test_a_later_slot_ends_the_attempts() -> None:
     simulation = night(line_on("n1", 10.0, slot="2026-11-24T03:05Z"), codes=(7,), delay_s=30.0)
     ((node, (code, said)),) = simulation.reports.items()
     assert (node, code) == ("n0", 7)
-    assert "leader has already moved on to the slot 2026-11-24T03:05Z" in said
+    assert "leader has already moved on to the run for 2026-11-24T03:05Z" in said

@@ -4,6 +4,8 @@ The line is silent only if the slot has started elsewhere. `tests/real/cluster/t
 ways: a slot that another job has used, and a line that waits until the next line arrives.
 """
 
+import re
+
 import pytest
 
 from polity_cli.core.client.session import Session
@@ -61,12 +63,12 @@ NOT_RUN = {
         script(
             line_on("n0", stalls=(Stall("use_slot", 3.0, is_after=True),)), line_on("n1", 2.0), codes=(None,)
         ),
-        "is still free",
+        "can still be started",
     ),
     "the winner is stopped": (script(*OUSTED, line_on("n1", 4.0, wait_limit_s=2.0)), "interrupted"),
     "a later slot was the first of all": (
         script(line_on("n0", 0.0, slot=NEXT_NIGHT), line_on("n1", 5.0)),
-        f"the later slot {NEXT_NIGHT} has already been used",
+        f"the later run for {NEXT_NIGHT} has already started",
     ),
     "a later slot came first": (
         script(line_on("n0", 0.0, slot=LAST_NIGHT), line_on("n0", 3.0, slot=NEXT_NIGHT), line_on("n1", 6.0)),
@@ -107,6 +109,22 @@ def test_a_slot_that_no_node_starts_is_reported(way: str, retries: int) -> None:
     assert not retries or all(code for code, _ in simulation.reports.values())
 
 
+@pytest.mark.parametrize(
+    ("way", "advice"),
+    [
+        ("last night's job hangs", "polity job history leader"),
+        ("the slot is too old", "polity job run leader"),
+        ("a later slot came first", "polity job run leader"),
+    ],
+)
+def test_the_mail_of_an_added_job_has_no_slots_terms_or_roles(way: str, advice: str) -> None:
+    night, _ = NOT_RUN[way]
+    simulation = simulate(night._replace(retries=0, options=(*night.options, ("is_added", True))))
+    mails = "\n".join(said for _, said in simulation.reports.values())
+    assert f"`{advice}`" in mails
+    assert not re.search("slot|term|role|--rerun", mails)
+
+
 @pytest.mark.parametrize("retries", [0, 1])
 @pytest.mark.parametrize("way", RUN_ELSEWHERE)
 def test_a_slot_that_another_node_starts_is_not_reported(way: str, retries: int) -> None:
@@ -121,7 +139,7 @@ def test_a_skipped_slot_is_reported_even_if_the_log_cannot_be_read(monkeypatch) 
 
     monkeypatch.setattr(Session, "tenures", fail)
     simulation = simulate(NOT_RUN["a later slot came first"][0]._replace(retries=0))
-    assert f"the later slot {NEXT_NIGHT} has already been used" in simulation.reports["n1"][1]
+    assert f"the later run for {NEXT_NIGHT} has already started" in simulation.reports["n1"][1]
 
 
 def with_id(*of: RunPlan, code: int = 0) -> Script:
@@ -166,7 +184,7 @@ def drained_n1(monkeypatch) -> None:
 def test_a_drained_node_waits_ten_seconds_for_an_id_without_retries(options, other_at_s, gives_up) -> None:
     simulation = simulate(with_id(line_on("n1"), line_on("n0", other_at_s))._replace(**options))
     assert [start.node for start in simulation.starts] == ["n0"]
-    report = f"polity: nothing was started for the slot {SLOT} of leader: n1 is drained"
+    report = f"polity: nothing was started for leader (run for {SLOT}): n1 is drained"
     assert simulation.reports == ({"n1": (0, report)} if gives_up else {})
 
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from polity_cli.core.consensus.endings import KILLED, NOT_STARTED
+from polity_cli.core.consensus.endings import KILLED, LEFT_HELD, NOT_STARTED
 from polity_cli.core.consensus.slot import is_after
 from polity_cli.core.consensus.tenure import MAX_REASON_BYTES, VACANT, usable_reason
 from polity_cli.errors import SerfError
@@ -214,6 +214,12 @@ def test_a_reason_is_shortened_to_leave_room_for_the_job_identifier(line: str, r
     assert bool(text) == bool(reason)
     assert user == user_of(spec, spec.slot)
     assert (user.has_times_of(line), user.has_times_of("1 1 * * *")) == (True, False)
+
+
+def test_a_late_release_is_explained_and_does_not_give_the_duration_of_the_run(cluster) -> None:
+    ran(cluster, lost := backup_with(name=hours_ago(1)), LEFT_HELD)
+    news = slots.slot_not_run_error(cluster.session("n2"), lost)
+    assert "was interrupted after at most 0 s: the holder could not reach a quorum" in str(news)
 
 
 def test_an_interrupted_slot_is_reported_and_a_failed_one_is_not(cluster) -> None:
