@@ -411,7 +411,7 @@ def test_a_dead_holder_is_reported_despite_conflict_exit_code_0(
     line = ("job", "--slot", "* * * * *", "--conflict-exit-code", "0", "--", "true")
     with running(n2, *line) as run:
         code, _, err = end(run)
-    assert (code, err.splitlines()[0].endswith("of job: n1 holds job (term 1)")) == (0, True), err
+    assert (code, err.splitlines()[0].endswith("Z): n1 holds job (term 1)")) == (0, True), err
     n1.kill()
     wait_for(lambda: n2.members()["n1"] == "failed", 30, "Serf to miss the holder")
     with running(n2, *line) as run:
