@@ -52,6 +52,7 @@ ONLY_COMMANDS = {
     "roles/run/reasons.py": "the reasons in a role's log are protocol",
     "roles/run/waiting/reload.py": "a block reloads no settings",
     "roles/run/slots/cron.py": "a block has no cron line",
+    "roles/run/slots/runs.py:_how_to_run": "a block has no cron line",
     "roles/run/slots/runs.py:too_old": "a block has no cron line",
     **dict.fromkeys(
         (
