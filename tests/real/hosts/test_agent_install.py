@@ -45,6 +45,18 @@ def agents(host):
     return [pid for pid, parent in found.items() if parent not in found]
 
 
+def only_agent(host):
+    """Return the agent. Each minute, cron's entry briefly runs a process with the same command line."""
+    found = []
+
+    def is_alone():
+        found[:] = agents(host)
+        return len(found) == 1
+
+    wait_for(is_alone, 20, "exactly one agent", seen=lambda: host.do("ps -ef"))
+    return found[0]
+
+
 def crontab(host):
     return host.run("crontab -u ops -l").stdout
 
@@ -91,19 +103,19 @@ def test_cron_restarts_the_agent_with_the_settings_of_the_shell(site):
     assert host.do(f"stat -c %a {token_file}") == "600\n"
     assert 'rpc_user = "ops"' in host.read(f"{HOME}/.config/polity/polity.toml")
 
-    before = agents(host)
+    before = only_agent(host)
     for shell in SHELL, "":
         assert host.do(as_ops(f"{shell} {INSTALL}")).startswith("the agent is already running")
-    assert agents(host) == before
+    assert only_agent(host) == before
     assert "restarted the agent" in host.do(as_ops(f"{INSTALL} --expect 4"))
     assert crontab(host).count("--vote --expect 4 --zone a --detach") == 2
     host.do("mount -t tmpfs tmpfs /root")
-    before = agents(host)
+    before = only_agent(host)
     for option in "--install", "--uninstall":
         assert "belongs to another user" in host.run(f"HOME=/root {SERF_ENV} polity agent {option}").stderr
     host.do("echo '@reboot polity agent --detach' | crontab -")
     assert "belongs to another user" in host.do(f"HOME=/root {SERF_ENV} polity agent --uninstall")
-    assert (host.do("crontab -l"), agents(host)) == ("", before)
+    assert (host.do("crontab -l"), only_agent(host)) == ("", before)
 
     power_cut(site)
     wait_for_holder(host)
